@@ -124,11 +124,13 @@ linters:
           list-mode: lax
           files:
             - "${config-path}/functions/**"
+            - "!${config-path}/functions/app/**"
             - "!${config-path}/functions/declare/**"
             - "!${config-path}/functions/join/**"
             - "!${config-path}/functions/resolve/**"
             - "!${config-path}/functions/rollout/**"
           allow:
+            - muster/functions/internal/
             - muster/internal/
             - muster/wire$
             - muster/wire/
@@ -137,6 +139,20 @@ linters:
           deny:
             - pkg: muster/
               desc: "functions never import each other: they interact over NATS, so that each can be run, replaced and tested alone (a new function adds a rule like functions-join to .golangci.yml)"
+        functions-app:
+          list-mode: lax
+          files:
+            - "${config-path}/functions/app/**"
+          allow:
+            - muster/internal/
+            - muster/wire$
+            - muster/runtime$
+            - muster/runtime/
+            - muster/functions/app/
+            - muster/functions/internal/
+          deny:
+            - pkg: muster/
+              desc: "functions never import each other: they interact over NATS, so that each can be run, replaced and tested alone"
         functions-declare:
           list-mode: lax
           files:
@@ -149,6 +165,7 @@ linters:
             - muster/runtime/
             - muster/functions/declare$
             - muster/functions/declare/
+            - muster/functions/internal/
           deny:
             - pkg: muster/
               desc: "functions never import each other: they interact over NATS, so that each can be run, replaced and tested alone"
@@ -195,6 +212,7 @@ linters:
             - muster/runtime/
             - muster/functions/rollout$
             - muster/functions/rollout/
+            - muster/functions/internal/
           deny:
             - pkg: muster/
               desc: "functions never import each other: they interact over NATS, so that each can be run, replaced and tested alone"
@@ -283,6 +301,8 @@ linters:
           list-mode: lax
           files:
             - "${config-path}/functions/*/machine/**"
+            - "${config-path}/functions/app/internal/machine/**"
+            - "${config-path}/functions/*/record.go"
             - "${config-path}/functions/*/quorum/**"
             - "${config-path}/functions/join/rackconfig/**"
             - "${config-path}/functions/declare/change.go"
@@ -428,10 +448,13 @@ linters:
             - muster/cmd/muster/internal/enrol$
             - muster/cmd/muster/internal/node$
             - muster/cmd/muster/internal/pki$
+            - muster/cmd/muster/internal/progress$
             - muster/cmd/muster/internal/role$
+            - muster/cmd/muster/internal/ship$
             - muster/cmd/muster/internal/users$
             - muster/cmd/muster/glance$ # the summary for status and the board
             - muster/cmd/muster/board$
+            - muster/cmd/muster/board/
             - muster/cmd/muster/screen$
             - muster/cmd/muster/functions$
           deny:
@@ -605,7 +628,7 @@ linters:
         path: _test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
-        path-except: ^functions/([^/]+/machine/.+\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^fn/internal/core/|^functions/registry/(entry|cursor)\.go$|^cmd/muster/internal/users/(directory|rules|access)\.go$|^edge/hive/(plan|changes|predecessor|healthcheck|status|offline|backend|duplicate|restored)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
+        path-except: ^functions/([^/]+/(internal/)?machine/.+\.go|(file|secret)/record\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^fn/internal/core/|^functions/registry/(entry|cursor)\.go$|^cmd/muster/internal/users/(directory|rules|access)\.go$|^edge/hive/(plan|changes|predecessor|healthcheck|status|offline|backend|duplicate|restored|staging)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
       # These tables call the state machine only to reach a state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$

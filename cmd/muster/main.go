@@ -48,7 +48,8 @@ type commands struct {
 	Status   status.Command   `cmd:"" help:"Summarize the fleet's health on one screen."`
 	Register register.Command `cmd:"" help:"Keep a program registered as a backend of a service."`
 	Call     call.Command     `cmd:"" help:"Send one request and print the reply."`
-	Apply    call.Apply       `cmd:"" help:"Apply the desired state from a directory of YAML and JSON files."`
+	Apply    call.Apply       `cmd:"" help:"Apply apps and hives from a directory of YAML and JSON files."`
+	Logs     call.Logs        `cmd:"" help:"Show the output of an agent."`
 	Watch    watch.Command    `cmd:"" help:"Show progress as it happens."`
 	Dead     dead             `cmd:"" help:"List, show and replay triggers that failed permanently."`
 	AsyncAPI asyncapi         `cmd:"" name:"asyncapi" help:"Print the AsyncAPI document of all subjects."`

@@ -23,7 +23,7 @@ func TestOps_Examples(t *testing.T) {
 		away, man := natstest.Reserve(t).URL(), strings.ReplaceAll(muster.Run("man").Out, `\-`, "-")
 		for _, fn := range functions.Values() {
 			for _, op := range fn.Ops {
-				if op.Private {
+				if op.Private || op.Command.Hidden {
 					continue
 				}
 				name := "muster " + fn.Name + " " + cmp.Or(op.Command.Aliases[op.Name], op.Name)
@@ -32,6 +32,7 @@ func TestOps_Examples(t *testing.T) {
 					t.Errorf("%s has no example, or is not in the manual page", name)
 				}
 				for _, example := range examples {
+					example, _, _ = strings.Cut(example, " < ")
 					words, _ := splitCommandLine(t, example)
 					r := muster.Run(append(words[1:], "--nats", away)...)
 					if unconnected := r.Code == cli.Unavailable && strings.Contains(r.Err, "connect to NATS"); !unconnected && !strings.Contains(r.Err, "no such file") {

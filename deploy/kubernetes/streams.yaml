@@ -3,6 +3,33 @@
 apiVersion: jetstream.nats.io/v1beta2
 kind: Stream
 metadata:
+  name: "kv-muster-apps"
+spec:
+  name: "KV_muster_apps"
+  description: "selector and versions of each app; key: app"
+  subjects:
+    - "$KV.muster_apps.>"
+  retention: "limits"
+  storage: "file"
+  discard: "new"
+  replicas: 3
+  maxMsgsPerSubject: 256
+  maxMsgs: -1
+  maxBytes: -1
+  maxMsgSize: -1
+  maxConsumers: -1
+  duplicateWindow: "2m0s"
+  denyDelete: true
+  allowRollup: true
+  allowMsgTtl: true
+  allowDirect: false
+  allowAtomicPublish: true
+  denyPurge: false
+  preventDelete: true
+---
+apiVersion: jetstream.nats.io/v1beta2
+kind: Stream
+metadata:
   name: "kv-muster-backends"
 spec:
   name: "KV_muster_backends"
@@ -25,6 +52,33 @@ spec:
   allowMsgTtl: true
   allowDirect: false
   allowAtomicPublish: true
+  denyPurge: false
+  preventDelete: true
+---
+apiVersion: jetstream.nats.io/v1beta2
+kind: Stream
+metadata:
+  name: "kv-muster-files"
+spec:
+  name: "KV_muster_files"
+  description: "files for agents, in chunks; key: SHA-256"
+  subjects:
+    - "$KV.muster_files.>"
+  retention: "limits"
+  storage: "file"
+  discard: "new"
+  replicas: 3
+  maxMsgsPerSubject: 1
+  maxMsgs: -1
+  maxBytes: -1
+  maxMsgSize: -1
+  maxConsumers: -1
+  duplicateWindow: "2m0s"
+  denyDelete: true
+  allowRollup: false
+  allowMsgTtl: true
+  allowDirect: true
+  allowAtomicPublish: false
   denyPurge: false
   preventDelete: true
 ---
@@ -201,6 +255,33 @@ spec:
   description: "how far each rollout has come; key: rollout"
   subjects:
     - "$KV.muster_rollouts.>"
+  retention: "limits"
+  storage: "file"
+  discard: "new"
+  replicas: 3
+  maxMsgsPerSubject: 256
+  maxMsgs: -1
+  maxBytes: -1
+  maxMsgSize: -1
+  maxConsumers: -1
+  duplicateWindow: "2m0s"
+  denyDelete: true
+  allowRollup: true
+  allowMsgTtl: true
+  allowDirect: false
+  allowAtomicPublish: true
+  denyPurge: false
+  preventDelete: true
+---
+apiVersion: jetstream.nats.io/v1beta2
+kind: Stream
+metadata:
+  name: "kv-muster-secrets"
+spec:
+  name: "KV_muster_secrets"
+  description: "secrets for agents; key: secret"
+  subjects:
+    - "$KV.muster_secrets.>"
   retention: "limits"
   storage: "file"
   discard: "new"

@@ -52,6 +52,14 @@ groups:
           summary: "Rollouts that are {{ $labels.state }}: {{ $value }}"
           description: muster rollout list shows them. Resume, roll back or cancel each.
 
+      - alert: MusterAppsUnhealthy
+        expr: max without (instance, pod) (muster_apps{state=~"failed|degraded|waiting|paused|unreadable"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Apps that are {{ $labels.state }}: {{ $value }}"
+          description: muster app list shows them, and muster app status says why.
+
       - alert: MusterDeadTriggers
         expr: max without (instance, pod) (muster_dead_triggers) > 0
         for: 1m

@@ -44,6 +44,8 @@ tests:
       - {series: 'muster_racks{instance="a",state="awaiting_completion"}', values: 0x7 1x8 0x3}
       - {series: 'muster_racks{instance="a",state="failed"}', values: 1x16 0x3}
       - {series: 'muster_rollouts{instance="a",state="halted"}', values: 1x16 0x3}
+      - {series: 'muster_apps{instance="a",state="failed"}', values: 1x16 0x3}
+      - {series: 'muster_apps{instance="a",state="healthy"}', values: 1x20}
       - {series: 'muster_dead_triggers{instance="a"}', values: 2x16 0x3}
       - {series: 'muster_dead_triggers{instance="b"}', values: 2x16 0x3}
     promql_expr_test:
@@ -53,6 +55,7 @@ tests:
           - {labels: '{alertname="MusterRacksWaiting"}', value: 1}
           - {labels: '{alertname="MusterRacksFailed"}', value: 1}
           - {labels: '{alertname="MusterRolloutsHalted"}', value: 1}
+          - {labels: '{alertname="MusterAppsUnhealthy"}', value: 1}
           - {labels: '{alertname="MusterDeadTriggers"}', value: 1}
       - {expr: *firing, eval_time: 18m, exp_samples: []}
 

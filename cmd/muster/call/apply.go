@@ -1,6 +1,7 @@
 package call
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,48 +15,73 @@ import (
 	"muster/cmd/muster/call/reply"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/progress"
+	"muster/cmd/muster/internal/ship"
 	"muster/cmd/muster/screen"
 	"muster/wire"
 )
 
 // Apply is the command `muster apply`. It reads the desired state of hives (hosts) and their agents
-// (workloads) from files, shows how that differs from the stored state, and sends one declare.apply
-// request for each hive that differs.
+// (workloads), and of apps, from files. It shows how that differs from the stored state, uploads the
+// files that configs name, sends one request for each hive and app that differs, and follows the apps'
+// rollouts. apply_apps.go has the part for apps.
 type Apply struct {
 	File             rawValues     `short:"f" required:"" placeholder:"PATH" help:"A directory of YAML and JSON files, a single file, or - for standard input. Can be repeated."`
 	Diff             bool          `aliases:"dry-run" help:"Show the changes without applying them (alias: --dry-run). The reader role may use this."`
 	Yes              bool          `short:"y" help:"Do not ask for confirmation."`
-	Output           outputFormat  `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal, and in a pipe a line of JSON for each hive that differs."`
+	Owner            *string       `placeholder:"NAME" help:"Mark the apps as belonging to this set of files, for --prune."`
+	Prune            bool          `help:"Remove this owner's apps that the files omit, and stop an app on the hives that its new selector does not match. Their data stays. Requires --owner."`
+	Detach           bool          `help:"Start the apps' rollouts without waiting for them."`
+	Output           outputFormat  `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal, and in a pipe a line of JSON for each hive and app that differs."`
 	Timeout          time.Duration `default:"4s" help:"Deadline for each request, at most 60s."`
 	connection.Flags `group:"Connection:"`
 }
 
 // Help returns the long description for `muster apply --help`.
 func (Apply) Help() string {
-	return `Each document names a hive and some or all of its agents:
+	return `A document defines an app, which runs on every hive with certain labels:
+
+    app: web
+    select: {role: web}
+    config:
+      command: [./web]
+      files: {web: {from: build/web, executable: true}}
+
+Or it names a hive, and some or all of its agents and labels:
 
     hive: h1
+    labels: {role: web}
     agents:
-      web: {state: up, config: {command: [./web]}}
+      db: {state: up, config: {command: [postgres]}}
 
-The command shows the changes, asks for confirmation on a terminal, and updates each hive in one revision. If any file has an error, nothing is changed. Hives and agents that the files omit stay as they are. For example:
+The command shows the changes, asks for confirmation on a terminal, uploads files, and updates each hive in one revision. It then waits for the apps' rollouts, and exits with 4 if one fails. If any file has an error, nothing is changed. What the files omit stays as it is. For example:
 
     muster apply -f fleet/ --diff`
 }
 
-// Run computes a plan (the difference and the request that applies it) for each hive, asks for
-// confirmation if the command is interactive, and applies the plans.
+// Run computes the changes, asks for confirmation if the command is interactive, and makes them.
 func (c Apply) Run(ctx context.Context, std cli.Streams) error {
+	switch {
+	case c.Prune && c.Owner == nil:
+		return usageErrorf("--prune requires --owner, so that it removes only the apps of these files")
+	case c.Owner != nil && !wire.ValidName(*c.Owner):
+		return usageErrorf("--owner must match %s", wire.NamePattern)
+	}
 	client, err := newCaller(c.Flags, c.Timeout, nil) // nil: no idempotency key
 	if err != nil {
 		return err
 	}
 	defer client.close()
-	fleet, err := c.readFiles(ctx, std.In)
+	hooks := hookHives{client, map[string]bool{}}
+	set, files, err := c.readFiles(ctx, std.In, hooks)
 	if err != nil {
 		return client.reportUnsent(ctx, io.Discard, err) // Discard: print no JSON error reply
 	}
-	plans, err := planAll(ctx, client, fleet, false) // false: send dry-run requests to get the diffs
+	uploads, err := checkReferences(ctx, client, set, files, hooks)
+	if err != nil {
+		return err
+	}
+	plans, err := planAll(ctx, client, set.Hives, false) // false: send dry-run requests to get the diffs
 	// client.denied is a context that is cancelled when NATS denies a request for lack of
 	// permission, after which the client sends nothing more. Read-only users may not send dry-run
 	// requests, so read the stored state with a new client and compute the diffs locally.
@@ -64,76 +90,119 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 			return err
 		}
 		defer client.close()
-		plans, err = planAll(ctx, client, fleet, true)
+		plans, err = planAll(ctx, client, set.Hives, true)
 	}
 	if err != nil {
 		return err
 	}
-	printWarnings(std.Err, fleet, plans)
-	plans = slices.DeleteFunc(plans, func(p *plan) bool { return len(p.Agents) == 0 }) // drop the hives without changes
-	numToApply := 0
-	for _, p := range plans {
-		// A file can also ask for a dry run. p.blocked is the reason to skip the hive, if any.
-		if p.body.DryRun = p.body.DryRun || c.Diff; !p.body.DryRun && p.blocked == nil {
-			numToApply++
-		}
+	printWarnings(std.Err, set.Hives, plans)
+	plans = slices.DeleteFunc(plans, func(p *plan) bool { return len(p.Agents)+len(p.Labels) == 0 }) // drop the hives without changes
+	apps, err := c.planApps(ctx, client, set, slices.ContainsFunc(plans, func(p *plan) bool { return len(p.Labels) > 0 }))
+	if err != nil {
+		return err
 	}
-	useTable, messages := c.Output.useTable(std.Out), std.Err
-	prompt := numToApply > 0 && !c.Yes && std.Attended() // Attended: stdin or stdout is a terminal
-	if useTable {
-		messages = std.Out
+	a := application{Apply: c, client: client, totalHives: len(set.Hives), plans: plans, apps: apps, uploads: uploads, jsonOut: std.Out, messages: std.Err}
+	useTable := c.Output.useTable(std.Out)
+	if useTable { // the table replaces the lines of JSON
+		a.jsonOut, a.messages = io.Discard, std.Out
 	}
-	if (useTable || prompt) && len(plans) > 0 {
-		fmt.Fprintln(messages, diffTable(screen.Of(messages), plans))
-	}
-	if prompt {
-		// hiveID is the constant "hive", so the prompt reads "Change 3 hives?".
-		if err := std.Confirm(ctx, fmt.Sprintf("Change %s?", screen.Count(numToApply, hiveID))); err != nil {
+	question := a.question()
+	a.confirmed = question != "" && !c.Yes && std.Attended() // Attended: stdin or stdout is a terminal
+	a.show(useTable || a.confirmed)
+	if a.confirmed {
+		if err := std.Confirm(ctx, question); err != nil {
 			return err
 		}
 	}
-	errs := client.forEachHive(ctx, len(plans), func(ctx context.Context, i int) error {
-		if plans[i].body.DryRun || plans[i].blocked != nil {
-			return plans[i].blocked
-		}
-		// If prompt is true, apply does not change a hive whose diff is no longer the one that the
-		// user confirmed.
-		return plans[i].apply(ctx, client, prompt)
-	})
-	if useTable {
-		std.Out = io.Discard // the table replaces the lines of JSON
-	}
-	return printResults(std.Out, messages, client, len(fleet), plans, errs)
+	return a.run(ctx)
 }
 
-// readFiles reads all files given with -f. It reports the validation errors of all files together.
-func (c Apply) readFiles(ctx context.Context, stdin io.Reader) (_ manifest.Fleet, err error) {
-	fleet := manifest.Fleet{}
-	var fileErrs []error
-	for _, path := range c.File.values {
-		files := []string{path}
-		if path == "" {
-			return nil, usageErrorf("-f is empty; check for an unset shell variable")
-		} else if path != "-" {
-			if files, err = manifest.Find(path); err != nil {
-				return nil, exitWithCauses(cli.Usage, nothingChanged, err)
+// application is the planned work of one `muster apply`.
+type application struct {
+	Apply
+	client     *caller
+	totalHives int     // in the files, including those without changes
+	plans      []*plan // of the hives that differ
+	apps       []*appPlan
+	uploads    []ship.File
+	confirmed  bool // the user is asked to confirm the displayed changes
+
+	jsonOut, messages io.Writer
+}
+
+// question returns the prompt for the changes, or "" if there are none to make. It also marks the plans
+// of a dry run.
+func (a *application) question() string {
+	hives, apps := 0, 0
+	for _, p := range a.plans {
+		// A file can also ask for a dry run. p.blocked is the reason to skip the hive, if any.
+		if p.body.DryRun = p.body.DryRun || a.Diff; !p.body.DryRun && p.blocked == nil {
+			hives++
+		}
+	}
+	for _, p := range a.apps {
+		if p.differs() && !a.Diff {
+			apps++
+		}
+	}
+	switch {
+	case hives > 0 && apps > 0:
+		return fmt.Sprintf("Change %s and %s?", screen.Count(hives, hiveID), screen.Count(apps, "app"))
+	case hives > 0:
+		return fmt.Sprintf("Change %s?", screen.Count(hives, hiveID))
+	case apps > 0:
+		return fmt.Sprintf("Change %s?", screen.Count(apps, "app"))
+	}
+	return ""
+}
+
+// show prints the changes as tables. Without withTables, it prints only what a prune would stop.
+func (a *application) show(withTables bool) {
+	if withTables && len(a.plans) > 0 {
+		fmt.Fprintln(a.messages, diffTable(screen.Of(a.messages), a.plans))
+	}
+	if table := appTable(screen.Of(a.messages), a.apps, !withTables); table != "" {
+		fmt.Fprintln(a.messages, table)
+	}
+}
+
+// run makes the changes. A new selector is applied before the labels change, so that renaming a label
+// stops nothing. Other apps are applied afterwards, so that their rollouts include the new hives.
+func (a *application) run(ctx context.Context) error {
+	if !a.Diff {
+		if err := ship.Upload(ctx, a.client.request, a.uploads, progress.NewPainter(a.messages)); err != nil {
+			return exitWithCauses(exitCodeOf(err), nothingChanged, err)
+		}
+	}
+	a.applyApps(ctx, (*appPlan).changesSelector)
+	if slices.ContainsFunc(a.apps, func(p *appPlan) bool { return p.err != nil }) { // new labels could stop that app
+		a.apps = slices.DeleteFunc(a.apps, func(p *appPlan) bool { return !p.changesSelector() })
+		fmt.Fprintln(a.messages, "A new selector could not be applied, so no hive and no other app was changed.")
+		return a.finishApps(ctx)
+	}
+	errs := a.client.forEachHive(ctx, len(a.plans), func(ctx context.Context, i int) error {
+		p := a.plans[i]
+		if p.body.DryRun || p.blocked != nil {
+			return p.blocked
+		}
+		if len(p.Agents) > 0 {
+			// If the user has confirmed, apply does not change a hive whose diff is no longer the same.
+			if err := p.apply(ctx, a.client, a.confirmed); err != nil {
+				return err
 			}
 		}
-		for _, file := range files {
-			text, err := readUpTo(ctx, file, stdin, manifest.MaxFile)
-			if err != nil {
-				return nil, exitWithCauses(cli.Usage, nothingChanged, err)
-			}
-			fileErrs = append(fileErrs, fleet.Add(displayFileName(file), text)...)
-		}
+		return p.applyLabels(ctx, a.client)
+	})
+	var hiveErr error
+	if a.totalHives > 0 {
+		hiveErr = printResults(a.jsonOut, a.messages, a.client, a.totalHives, a.plans, errs)
 	}
-	if fileErrs != nil {
-		return nil, exitWithCauses(cli.Refused, nothingChanged, fileErrs...)
+	a.applyApps(ctx, func(p *appPlan) bool { return !p.changesSelector() })
+	appErr := a.finishApps(ctx)
+	if hiveErr == nil || appErr == nil {
+		return cmp.Or(hiveErr, appErr)
 	}
-	if len(fleet) == 0 {
-		return nil, usageErrorf("no documents found in %s; in a directory, only .yaml, .yml and .json files are read", strings.Join(c.File.values, ", "))
-	}
-	return fleet, nil
+	return cli.Exit(maxExitCode([]error{hiveErr, appErr}), errors.Join(hiveErr, appErr))
 }
 
 // planAll returns a plan for each hive in fleet. It fails if the diff of any hive cannot be
@@ -144,7 +213,7 @@ func planAll(ctx context.Context, client *caller, fleet manifest.Fleet, readOnly
 		return nil, err
 	}
 	for _, hive := range slices.Sorted(maps.Keys(fleet)) {
-		plans = append(plans, &plan{Hive: hive, body: fleet[hive].Body, readOnly: readOnly})
+		plans = append(plans, &plan{Hive: hive, body: fleet[hive].Body, readOnly: readOnly, labelsOnly: len(fleet[hive].Body.Agents) == 0 && len(fleet[hive].Labels) > 0})
 	}
 	errs := client.forEachHive(ctx, len(plans), func(ctx context.Context, i int) error { return plans[i].compute(ctx, client) })
 	if client.denied.Err() != nil { // a permissions error is not caused by a file
@@ -162,6 +231,9 @@ func planAll(ctx context.Context, client *caller, fleet manifest.Fleet, readOnly
 	if rejections != nil {
 		return nil, exitWithCauses(maxExitCode(errs), nothingChanged, rejections...)
 	}
+	if err := planLabels(ctx, client, fleet, plans); err != nil {
+		return nil, exitWithCauses(exitCodeOf(err), nothingChanged, err)
+	}
 	return plans, nil
 }
 
@@ -176,6 +248,10 @@ func diffTable(s screen.Screen, plans []*plan) string {
 			}
 			rows = append(rows, []screen.Cell{{Text: p.Hive}, {}, {Text: "skipped: " + reason, Tone: screen.Bad}})
 			continue
+		}
+		for _, key := range slices.Sorted(maps.Keys(p.Labels)) {
+			line := fmt.Sprintf("label %s %s → %s", key, cmp.Or(p.Labels[key].From, "(none)"), cmp.Or(p.Labels[key].To, "(none)"))
+			rows = append(rows, []screen.Cell{{Text: p.Hive}, {}, {Text: line, Tone: screen.Warn}})
 		}
 		for _, name := range slices.Sorted(maps.Keys(p.Agents)) {
 			change, tone := p.Agents[name], screen.Warn
@@ -214,17 +290,22 @@ func printResults(jsonOut, messages io.Writer, client *caller, total int, plans 
 		}
 		printJSON(jsonOut, text)
 	}
-	var summary []string
-	for i, n := range []int{changed, wouldChange, total - changed - wouldChange - len(failures), len(failures)} {
-		if n > 0 {
-			summary = append(summary, fmt.Sprint(n, []string{" changed", " would change", " unchanged", " failed"}[i]))
-		}
-	}
-	printWrapped(messages, "%s: %s.", screen.Count(total, hiveID), strings.Join(summary, ", "))
+	printSummary(messages, hiveID, total, changed, wouldChange, len(failures))
 	if failures != nil {
 		return exitWithCauses(maxExitCode(errs), "run the command again to see the remaining changes", failures...)
 	}
 	return nil
+}
+
+// printSummary prints how many of the hives or apps, as noun says, have each outcome.
+func printSummary(out io.Writer, noun string, total, changed, wouldChange, failed int) {
+	var summary []string
+	for i, n := range []int{changed, wouldChange, total - changed - wouldChange - failed, failed} {
+		if n > 0 {
+			summary = append(summary, fmt.Sprint(n, []string{" changed", " would change", " unchanged", " failed"}[i]))
+		}
+	}
+	printWrapped(out, "%s: %s.", screen.Count(total, noun), strings.Join(summary, ", "))
 }
 
 const nothingChanged = "nothing was changed"

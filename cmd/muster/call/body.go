@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"golang.org/x/term"
+
 	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/screen"
@@ -94,6 +96,37 @@ func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller) (
 		return nil, cli.Exit(code, fileError{displayFileName(file), e})
 	}
 	return nil, cli.Exit(code, fmt.Errorf("%s: %w", displayFileName(file), err))
+}
+
+// readRaw reads a body that is not JSON, which is a secret, from file or else from standard input. A
+// terminal does not echo it.
+func readRaw(ctx context.Context, std cli.Streams, file *string) ([]byte, error) {
+	name := *cmp.Or(file, new("-"))
+	if name == "" {
+		return nil, usageErrorf("-f is empty; check for an unset shell variable")
+	}
+	if in, ok := std.In.(*os.File); ok && name == "-" && term.IsTerminal(int(in.Fd())) {
+		state, err := term.MakeRaw(int(in.Fd())) // so that Ctrl-C ends the read, and the terminal is restored
+		if err != nil {
+			return nil, err
+		}
+		defer term.Restore(int(in.Fd()), state) //nolint:errcheck // nothing else can be done
+		line, err := term.NewTerminal(struct {
+			io.Reader
+			io.Writer
+		}{in, std.Err}, "").ReadPassword("Value (not shown): ")
+		if err != nil {
+			return nil, cli.Exit(cli.Interrupted, errors.New("interrupted; nothing was sent"))
+		}
+		return []byte(line), nil
+	}
+	value, err := readUpTo(ctx, name, std.In, wire.SecretMax)
+	if err != nil {
+		return nil, cli.Exit(cli.Usage, err)
+	} else if len(value) > wire.SecretMax {
+		return nil, cli.Exit(cli.Refused, fmt.Errorf("%s has more than %d bytes, which is the limit", displayFileName(name), wire.SecretMax))
+	}
+	return value, nil
 }
 
 // translateRackError rewrites an error reply to use the field names of the TOML rack file, if the

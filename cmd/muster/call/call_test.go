@@ -31,7 +31,7 @@ func TestOutcome(t *testing.T) {
 		}
 		return &nats.Msg{Data: body}
 	}
-	want := map[int]int{400: cli.Refused, 404: cli.Refused, 409: cli.Conflict, 410: cli.Refused, 413: cli.Refused,
+	want := map[int]int{400: cli.Refused, 403: cli.Refused, 404: cli.Refused, 409: cli.Conflict, 410: cli.Refused, 413: cli.Refused,
 		500: cli.Fault, 503: cli.Unavailable, 504: cli.Unavailable}
 	for code, status := range wire.Codes() {
 		exitCode, known := want[status]

@@ -121,15 +121,18 @@ func (c *caller) send(ctx context.Context, subject string, body []byte) (respons
 	return append([]byte{}, reply.Data...), replyError(reply)
 }
 
-// request encodes body as JSON, sends it, and decodes the response into reply. If the function
+// request encodes body as JSON unless it is a [wire.Raw], sends it, and decodes the response into reply. If the function
 // replies with an error, the returned error wraps a [*wire.Error].
 func (c *caller) request(ctx context.Context, subject string, body, reply any) error {
 	if body == nil {
 		body = struct{}{}
 	}
-	data, err := encode(body)
-	if err != nil {
-		return cli.Exit(cli.Fault, fmt.Errorf("encode the request to %s: %w", subject, err))
+	data, isRaw := body.(wire.Raw)
+	if !isRaw {
+		var err error
+		if data, err = encode(body); err != nil {
+			return cli.Exit(cli.Fault, fmt.Errorf("encode the request to %s: %w", subject, err))
+		}
 	}
 	response, err := c.send(ctx, subject, data)
 	if e := parseErrorReply(response); e != nil {

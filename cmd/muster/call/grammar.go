@@ -14,6 +14,7 @@ import (
 	"muster/cmd/muster/call/form"
 	"muster/cmd/muster/cli"
 	"muster/runtime/spec"
+	"muster/wire"
 )
 
 // Ops returns a kong option that adds a command for each function (Muster's NATS services), with a
@@ -22,7 +23,7 @@ import (
 func Ops(fns []spec.Function) kong.Option {
 	return kong.OptionFunc(func(k *kong.Kong) error {
 		for _, fn := range fns {
-			fn.Ops = slices.DeleteFunc(slices.Clone(fn.Ops), func(op spec.Op) bool { return op.Private })
+			fn.Ops = slices.DeleteFunc(slices.Clone(fn.Ops), func(op spec.Op) bool { return op.Private || op.Command.Hidden })
 			var ops structBuilder
 			var names []string
 			for _, op := range fn.Ops {
@@ -30,6 +31,10 @@ func Ops(fns []spec.Function) kong.Option {
 				ops.add(reflect.TypeFor[opCommand](), append(nameTags(name, op.Name), "cmd", "", "help", sentence(op.Description),
 					"set", "timeout="+cmp.Or(op.Command.Timeout, 4*time.Second).String())...)
 				names = append(names, name)
+			}
+			if fn.Name == wire.File {
+				ops.add(reflect.TypeFor[uploadCommand](), "name", "upload", "cmd", "", "help", "Uploads a file, and prints its entry for the \"files\" of a config.")
+				names = append(names, "upload")
 			}
 			group := ops.new()
 			for i, op := range fn.Ops {
@@ -127,6 +132,9 @@ func (c *opCommand) configure(function string, op spec.Op) {
 		builder.add(reflect.TypeFor[*string](), append(tags, "help", help)...)
 	}
 	requestType, _ := op.Types()
+	if op.TakesRaw() { // the body has no fields
+		requestType = reflect.TypeFor[struct{}]()
+	}
 	for _, m := range form.Members(requestType) {
 		if slices.Contains(op.Command.Without, m.Name) { // the op rejects this field
 			continue
@@ -178,6 +186,9 @@ func (c *opCommand) Help() string {
 	b.WriteString("For example:\n\n")
 	for _, e := range examples {
 		fmt.Fprintf(&b, "    %s\n", strings.TrimSpace(fmt.Sprintf("muster %s %s %s", c.function, c.aliases.display(c.op.Name), e)))
+	}
+	if c.op.TakesRaw() {
+		b.WriteString("\nThe value is read byte for byte from standard input, or from the file given with -f.\n")
 	}
 	if formats := slices.Sorted(maps.Keys(c.op.Command.Formats)); len(formats) > 0 {
 		fmt.Fprintf(&b, "\n-f also accepts a file whose name ends in %s.\n", strings.Join(formats, " or "))

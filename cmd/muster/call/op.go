@@ -46,6 +46,7 @@ type opCommand struct {
 	multiHive multiHiveFlags     // --hives and --select, which run the op on many hives (hosts)
 	keys      bgpKeys            // --bgp-key, which supplies the secrets that a rack's TOML file refers to
 	yaml      *document.Document // the file given with -f, if it is YAML
+	raw       []byte             // the body of an op that takes no JSON
 }
 
 // commonFlags holds the flags that the commands of all ops have.
@@ -77,7 +78,12 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) error {
 	}
 	client.function, client.op = c.function, &c.op
 	useTable := c.Output.useTable(std.Out)
-	body, err := c.buildBody(ctx, std, ids, client)
+	var body requestBody
+	if c.op.TakesRaw() {
+		c.raw, err = readRaw(ctx, std, c.File)
+	} else {
+		body, err = c.buildBody(ctx, std, ids, client)
+	}
 	// If the body is invalid, reportUnsent prints a JSON error reply to the given writer. Table
 	// output discards that reply.
 	switch {
@@ -115,6 +121,9 @@ func (c *opCommand) send(ctx context.Context, client *caller, ids []string, body
 	data, err := encode(body)
 	if err != nil {
 		return nil, fmt.Errorf("encode the request: %w", err)
+	}
+	if c.op.TakesRaw() {
+		data = c.raw
 	}
 	response, err := client.send(ctx, wire.Subject(c.function, c.op.Name, ids...), data)
 	return translateRackError(c.File, data, response), err

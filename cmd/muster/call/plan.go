@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"slices"
 
+	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/cli"
 	"muster/internal/agentconfig"
 	"muster/internal/resend"
@@ -17,19 +19,79 @@ import (
 // the command prints for the hive.
 type plan struct {
 	Hive     string                      `json:"hive"`
-	Revision uint64                      `json:"revision"` // the declaration's revision that compute read; apply sets it to the resulting one
-	Changed  bool                        `json:"changed"`  // apply has changed the declaration
-	Agents   map[string]wire.AgentChange `json:"agents"`   // only the agents that differ, by name
+	Revision uint64                      `json:"revision"`         // the declaration's revision that compute read; apply sets it to the resulting one
+	Changed  bool                        `json:"changed"`          // apply has changed the declaration
+	Agents   map[string]wire.AgentChange `json:"agents"`           // only the agents that differ, by name
+	Labels   map[string]labelChange      `json:"labels,omitempty"` // only the labels that differ
 
-	body     wire.Apply          // the declare.apply request, built from the files
-	readOnly bool                // the user lacks permission for declare.apply, even as a dry run
-	warnings map[string]*warning // by agent name
-	blocked  error               // if not nil, the reason why the hive must be skipped
+	body       wire.Apply          // the declare.apply request, built from the files
+	labelsOnly bool                // the files give labels, but no agents
+	readOnly   bool                // the user lacks permission for declare.apply, even as a dry run
+	warnings   map[string]*warning // by agent name
+	blocked    error               // if not nil, the reason why the hive must be skipped
+}
+
+// labelChange holds a label's value before and after a change. "" means that the label is not set.
+type labelChange struct {
+	From string `json:"from"`
+	To   string `json:"to"`
+}
+
+// planLabels sets the label changes of plans. It sends no request unless a document sets labels.
+func planLabels(ctx context.Context, client *caller, fleet manifest.Fleet, plans []*plan) error {
+	plans = slices.DeleteFunc(slices.Clone(plans), func(p *plan) bool { return len(fleet[p.Hive].Labels) == 0 })
+	query, stored := wire.HiveSearch{Limit: wire.PageMax}, map[string]map[string]string{}
+	if len(plans) == 1 {
+		query.Name = plans[0].Hive
+	}
+	for more := len(plans) > 0; more; more = query.After != "" {
+		var page wire.HivesFound
+		if err := client.request(ctx, wire.Subject(wire.Declare, "search"), query, &page); err != nil {
+			return err
+		} else if page.Stale {
+			return cli.Exit(cli.Unavailable, errors.New("the hives' current labels cannot be read; see muster status"))
+		}
+		for _, h := range page.Hives {
+			stored[h.Hive] = h.Labels
+		}
+		query.After = page.Next
+	}
+	for _, p := range plans {
+		p.Labels = map[string]labelChange{}
+		for key, value := range fleet[p.Hive].Labels {
+			if change := (labelChange{stored[p.Hive][key], *cmp.Or(value, new(""))}); change.From != change.To {
+				p.Labels[key] = change
+			}
+		}
+	}
+	return nil
+}
+
+// applyLabels sends the plan's label changes.
+func (p *plan) applyLabels(ctx context.Context, client *caller) error {
+	if len(p.Labels) == 0 {
+		return nil
+	}
+	request := wire.Label{Labels: map[string]string{}}
+	for key, change := range p.Labels {
+		if change.To == "" {
+			request.Remove = append(request.Remove, key)
+		} else {
+			request.Labels[key] = change.To
+		}
+	}
+	var result wire.Labelled
+	err := client.request(ctx, wire.Subject(wire.Declare, "label", p.Hive), request, &result)
+	p.Changed = p.Changed || result.Changed
+	return err
 }
 
 // compute fetches the hive's declaration and sets the plan's revision, agent changes and warnings.
 // It changes nothing on the server.
 func (p *plan) compute(ctx context.Context, client *caller) error {
+	if p.labelsOnly {
+		return nil
+	}
 	var current wire.Declaration
 	if err := client.request(ctx, wire.Subject(wire.Declare, "view", p.Hive), nil, &current); err != nil && !hasCode(err, wire.HiveNotDeclared) {
 		return err
@@ -38,7 +100,8 @@ func (p *plan) compute(ctx context.Context, client *caller) error {
 		// If the configs are equal as JSON, send the stored bytes. Older servers and hives compare
 		// configs byte by byte, and would restart an agent whose config only has its keys
 		// reordered.
-		if stored := current.Agents[name].Config; stored != "" && agent.Config != "" && agentconfig.Equal(stored, agent.Config) {
+		if stored := current.Agents[name].Config; stored != "" && agent.Config != "" &&
+			(agentconfig.Equal(stored, agent.Config) || agentconfig.Satisfies(stored, agent.Config)) {
 			agent.Config = stored
 		}
 	}

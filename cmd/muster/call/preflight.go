@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/go-json-experiment/json"
 
@@ -43,9 +42,7 @@ func lint(config, previous wire.Config) *warning {
 		return &warning{e.Field, e.Error() + rejectionNote, true}
 	}
 	if text := spec.Warning(); text != "" {
-		// Find the unknown field that the warning names, so that its line can be reported.
-		index := slices.IndexFunc(spec.Unknown, func(name string) bool { return strings.Contains(text, fmt.Sprintf("field %.64q", name)) })
-		return &warning{field: spec.Unknown[max(index, 0)], text: text}
+		return &warning{field: spec.Suspect(), text: text}
 	}
 	if before, _ := agentconfig.Parse(previous); before.Command != nil && spec.Command == nil && len(spec.Unknown) > 0 {
 		return &warning{text: `config has no "command", but the config that it replaces has one` + rejectionNote, runnerRejects: true}

@@ -17,12 +17,15 @@ import (
 
 	"github.com/google/uuid"
 
+	"muster/functions/app"
 	"muster/functions/declare"
+	"muster/functions/file"
 	"muster/functions/join"
 	"muster/functions/registry"
 	"muster/functions/resolve"
 	"muster/functions/resolve/zone"
 	"muster/functions/rollout"
+	"muster/functions/secret"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -47,6 +50,8 @@ type Process struct {
 //   - join assembles sleds (servers) into racks
 //   - resolve provides service discovery
 //   - rollout applies a change to many hives in steps
+//   - app keeps an agent running on all hives with certain labels
+//   - file and secret store what agents' configs refer to
 //   - registry supports the custom functions that users write
 //
 // A dependency named Ask sends a NATS request and decodes the reply. A bucket's Now method returns
@@ -57,6 +62,7 @@ var table = []entry{
 		return declare.Deps{
 			Wanted: p.Bus.Bucket(runtime.Wanted), Reported: p.Bus.Bucket(runtime.Reported), Now: p.Bus.Bucket(runtime.Reported).Now,
 			Labels: p.Bus.Bucket(spec.Labels), Rollouts: p.Bus.Bucket(spec.Rollouts),
+			Apps: p.Bus.Bucket(spec.Apps), Secrets: p.Bus.Bucket(spec.Secrets), AskHive: p.Bus.AskAt,
 		}
 	}),
 	newEntry(join.New, func(p Process) join.Deps {
@@ -81,10 +87,13 @@ var table = []entry{
 	newEntry(rollout.New, func(p Process) rollout.Deps {
 		reported := p.Bus.Bucket(spec.Reported)
 		return rollout.Deps{
-			Rollouts: p.Bus.Bucket(spec.Rollouts), Wanted: p.Bus.Bucket(spec.Wanted), Reported: reported,
+			Rollouts: p.Bus.Bucket(spec.Rollouts), Wanted: p.Bus.Bucket(spec.Wanted), Reported: reported, Secrets: p.Bus.Bucket(spec.Secrets),
 			Ask: p.Bus.Ask, Now: reported.Now, NewID: uuid.NewString, Log: p.Log,
 		}
 	}),
+	newEntry(app.New, func(p Process) app.Deps { return app.Deps{Bus: p.Bus, Log: p.Log} }),
+	newEntry(file.New, func(p Process) file.Deps { return file.Deps{Bus: p.Bus, Log: p.Log} }),
+	newEntry(secret.New, func(p Process) secret.Deps { return secret.Deps{Bus: p.Bus, Log: p.Log} }),
 	newEntry(registry.New, func(p Process) registry.Deps { return registry.Deps{Bus: p.Bus} }),
 }
 

@@ -29,6 +29,20 @@ func Safe(text string) string {
 	return b.String()
 }
 
+// SafeLines is like [Safe] for a text of many lines, such as a log. It keeps line breaks and tabs.
+func SafeLines(text string) string {
+	var b strings.Builder
+	for text = strings.ReplaceAll(text, "\r\n", "\n"); text != ""; {
+		end := strings.IndexAny(text, "\n\t")
+		if end < 0 {
+			return b.String() + Safe(text)
+		}
+		b.WriteString(Safe(text[:end]) + text[end:end+1])
+		text = text[end+1:]
+	}
+	return b.String()
+}
+
 // Acts reports whether a terminal may interpret r instead of displaying it: r is a control
 // character, a bidirectional control, or a line or paragraph separator.
 func Acts(r rune) bool {

@@ -81,14 +81,16 @@ func startProcess(ctx context.Context, options runtime.Options, c processConfig,
 	}
 	p := &process{bus: bus, flushSpans: flushSpans, log: log}
 	reg := prometheus.NewRegistry()
-	// Dead triggers are queued requests that failed permanently and were moved to a dead-letter
-	// stream.
-	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), deadTriggersCollector{bus.Conn()})
+	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if c.dns != nil {
 		reg.MustRegister(c.dns)
 		log.Info("dns", "address", c.dns.Addr())
 	}
 	p.fns = functions.Serving(functions.Process{Bus: bus, Log: log, DNS: c.dns, Enrolled: c.nodeChecks != nil}, c.functions)
+	// Only a function with a section in `muster status` has the permission to count the dead letters.
+	if slices.ContainsFunc(p.fns, func(fn runtime.Function) bool { return fn.Glance != nil }) {
+		reg.MustRegister(deadTriggersCollector{bus.Conn()})
+	}
 	if c.nodeChecks != nil {
 		// A replica reports only its functions' checks to `muster status`, so attach these to a
 		// function.

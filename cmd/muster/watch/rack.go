@@ -9,6 +9,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/progress"
 	"muster/functions/join"
 	"muster/runtime"
 	"muster/wire"
@@ -38,23 +39,23 @@ func (c rack) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer stop()
-	display := newPainter(std.Out)
+	display := progress.NewPainter(std.Out)
 	failedPolls := 0
 	joined, sawChange := false, false
-	var last progress
+	var last progress.State
 	err = pollOnChange(ctx, c.Flags, std, wire.BucketRacks, c.Name, func(ctx context.Context, bus *runtime.Bus) (done bool, _ error) {
 		var s join.Status
 		if err := bus.Ask(ctx, wire.Subject(wire.Join, "status", c.Name), nil, &s); err != nil {
 			if failedPolls++; failedPolls >= maxFailedPolls {
 				return true, cli.Exit(cli.Unavailable, fmt.Errorf("request the rack's status: %w", err))
 			}
-			last.notes = []string{"request failed, retrying: " + err.Error()}
-			display.paint(last)
+			last.Notes = []string{"request failed, retrying: " + err.Error()}
+			display.Paint(last)
 			return false, nil
 		}
 		failedPolls = 0
 		last = progressOf(s)
-		display.paint(last)
+		display.Paint(last)
 		if s.State == join.Failed {
 			return true, cli.Exit(cli.Conflict, errors.New(s.Message))
 		}
@@ -80,7 +81,7 @@ func (c rack) Run(ctx context.Context, std cli.Streams) error {
 
 // progressOfChange returns the progress of s.Change. A change passes through the same states as a
 // join, so it is converted to a join status and displayed as one.
-func progressOfChange(s join.Status) progress {
+func progressOfChange(s join.Status) progress.State {
 	c := s.Change
 	asJoin := join.Status{
 		Rack: s.Rack + " changes its " + c.Kind + ":", State: join.State(c.State), Message: s.Message, Members: c.Members, Missing: c.Missing,
@@ -91,10 +92,10 @@ func progressOfChange(s join.Status) progress {
 	asJoin.Problems = append(asJoin.Problems, s.Problems...)
 	p := progressOf(asJoin)
 	if c.Kind == wire.ChangeNetwork {
-		p.bars = p.bars[len(p.bars)-1:] // only the "network" stage applies
+		p.Bars = p.Bars[len(p.Bars)-1:] // only the "network" stage applies
 	}
 	if c.ConfirmBefore != nil { // the config is on probation, and is reverted unless confirmed
-		p.notes = append(p.notes, "rolls back at "+c.ConfirmBefore.Format(time.RFC3339),
+		p.Notes = append(p.Notes, "rolls back at "+c.ConfirmBefore.Format(time.RFC3339),
 			fmt.Sprintf(`to keep it: muster call join.confirm.%s '{"generation":%d}'`, s.Rack, c.Generation))
 	}
 	return p
@@ -103,7 +104,7 @@ func progressOfChange(s join.Status) progress {
 // progressOf returns the progress of a rack. Each bar counts the sleds that have finished one stage:
 // preparing the trust quorum, committing it, starting their agents, and applying the network config.
 // s.Missing lists the sleds for which the current stage is waiting.
-func progressOf(s join.Status) progress {
+func progressOf(s join.Status) progress.State {
 	if s.Change != nil {
 		return progressOfChange(s)
 	}
@@ -116,38 +117,38 @@ func progressOf(s join.Status) progress {
 		join.Preparing: 1, join.Committing: 2, join.StartingAgents: 3, join.ConfiguringNetwork: 4, join.AwaitingConfirmation: 4,
 		join.AwaitingCompletion: 5, join.Completed: 5, join.Initialized: 5,
 	}[s.State]
-	p := progress{bars: []bar{{"prepares", 0, total}, {"commits", 0, total}, {"starts", 0, total}, {"network", 0, total}}}
-	for i := range p.bars {
+	p := progress.State{Bars: []progress.Bar{{Name: "prepares", Total: total}, {Name: "commits", Total: total}, {Name: "starts", Total: total}, {Name: "network", Total: total}}}
+	for i := range p.Bars {
 		switch {
 		case stage > i+1:
-			p.bars[i].done = total
+			p.Bars[i].Done = total
 		case stage == i+1:
-			p.bars[i].done = total - len(s.Missing)
+			p.Bars[i].Done = total - len(s.Missing)
 		}
 	}
-	p.title = strings.TrimSpace(s.Rack + " " + string(s.State))
+	p.Title = strings.TrimSpace(s.Rack + " " + string(s.State))
 	if s.Message != "" {
-		p.title += ": " + s.Message
+		p.Title += ": " + s.Message
 	}
 	if s.State == join.AwaitingCompletion {
-		p.notes = append(p.notes, "to complete it: muster call join.complete."+s.Rack)
+		p.Notes = append(p.Notes, "to complete it: muster call join.complete."+s.Rack)
 	}
 	if c := s.LastChange; c != nil {
-		p.notes = append(p.notes, "last change ("+c.Kind+"): "+c.Outcome)
+		p.Notes = append(p.Notes, "last change ("+c.Kind+"): "+c.Outcome)
 	}
 	if n := len(s.Missing); n > 0 {
 		var names []string
 		for _, b := range s.Missing[:min(n, maxListed)] {
 			names = append(names, b.String())
 		}
-		p.notes = append(p.notes, "waiting for "+strings.Join(names, " ")+andMore(n))
+		p.Notes = append(p.Notes, "waiting for "+strings.Join(names, " ")+andMore(n))
 	}
 	for i, problem := range s.Problems {
 		if i == maxListed {
-			p.notes = append(p.notes, strings.TrimSpace(andMore(len(s.Problems))))
+			p.Notes = append(p.Notes, strings.TrimSpace(andMore(len(s.Problems))))
 			break
 		}
-		p.notes = append(p.notes, problem.Baseboard.String()+": "+problem.Problem)
+		p.Notes = append(p.Notes, problem.Baseboard.String()+": "+problem.Problem)
 	}
 	return p
 }

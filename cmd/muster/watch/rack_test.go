@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/cmd/muster/internal/progress"
 	"muster/functions/join"
 )
 
@@ -31,7 +32,7 @@ func missing(n int) string {
 // What a rack goes through, as a pipe gets it: one line a state, and a line for each new note.
 func TestWatchRack_InAPipe(t *testing.T) {
 	out := &strings.Builder{}
-	p := newPainter(out)
+	p := progress.NewPainter(out)
 	for _, text := range []string{
 		`{"state":"uninitialized","rack":"r2"}`,
 		`{"state":"starting","rack":"r2",` + missing(3) + `}`,
@@ -42,7 +43,7 @@ func TestWatchRack_InAPipe(t *testing.T) {
 		`{"state":"awaiting_completion","rack":"r2"}`,
 		`{"state":"failed","rack":"r2","message":"too few"}`,
 	} {
-		p.paint(progressOf(parseStatus(t, text)))
+		p.Paint(progressOf(parseStatus(t, text)))
 	}
 	want := `r2 uninitialized
 r2 starting prepares=0/3 commits=0/3 starts=0/3 network=0/3
@@ -64,11 +65,11 @@ r2 failed: too few
 // On a terminal no line is wider than it, and what was painted is painted over.
 func TestWatchRack_OnATerminal(t *testing.T) {
 	out := &strings.Builder{}
-	p := &painter{out: out, width: func() int { return 40 }}
-	p.paint(progressOf(parseStatus(t, `{"state":"starting","rack":"r2",`+missing(32)+`}`)))
+	p := &progress.Painter{Out: out, Width: func() int { return 40 }}
+	p.Paint(progressOf(parseStatus(t, `{"state":"starting","rack":"r2",`+missing(32)+`}`)))
 	first := out.String()
 	out.Reset()
-	p.paint(progress{title: "done", notes: []string{"a\x1b[31mb"}})
+	p.Paint(progress.State{Title: "done", Notes: []string{"a\x1b[31mb"}})
 	for _, line := range strings.Split(strings.TrimPrefix(first, "\x1b[J"), "\n") {
 		if n := len([]rune(line)); n > 39 {
 			t.Errorf("%d characters: %q", n, line)
@@ -89,8 +90,8 @@ func TestWatchRack_EscapesSledText(t *testing.T) {
 		{"baseboard":{"part_number":"p","serial_number":"s0"},"problem":"a\u001b[31mb\u009bc\u202ed\ne"}]}`)
 	for mode, width := range map[string]func() int{"lines": nil, "bars": func() int { return 80 }} {
 		out := &strings.Builder{}
-		p := &painter{out: out, width: width}
-		p.paint(progressOf(status))
+		p := &progress.Painter{Out: out, Width: width}
+		p.Paint(progressOf(status))
 		if want := `p:s0: a\x1b[31mb\u009bc\u202ed\ne` + "\n"; !strings.HasSuffix(out.String(), want) {
 			t.Errorf("%s: got %q, want the suffix %q", mode, out, want)
 		}

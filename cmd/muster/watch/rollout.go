@@ -8,6 +8,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/progress"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -26,7 +27,7 @@ func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("rollout", c.Name); err != nil {
 		return err
 	}
-	display, failedPolls := newPainter(std.Out), 0
+	display, failedPolls := progress.NewPainter(std.Out), 0
 	var last wire.RolloutStatus // the last status received
 	// The callback runs periodically and whenever the stored rollout changes, until it returns done.
 	err := pollOnChange(ctx, c.Flags, std, wire.BucketRollouts, c.Name, func(ctx context.Context, bus *runtime.Bus) (done bool, _ error) {
@@ -38,9 +39,9 @@ func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 			case e.Code == wire.CorruptRecord:
 				return true, cli.Exit(cli.Fault, errors.New(e.Message))
 			case last.State != "": // an earlier request succeeded, so assume an outage and retry indefinitely
-				p := rolloutProgress(last, display.isTerminal())
-				p.notes = []string{"request failed, retrying: " + err.Error()}
-				display.paint(p)
+				p := rolloutProgress(last, display.IsTerminal())
+				p.Notes = []string{"request failed, retrying: " + err.Error()}
+				display.Paint(p)
 			case failedPolls+1 >= maxFailedPolls:
 				return true, cli.Exit(cli.Unavailable, fmt.Errorf("request the rollout's status: %w", err))
 			}
@@ -48,7 +49,7 @@ func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 			return false, nil
 		}
 		last = s
-		display.paint(rolloutProgress(s, display.isTerminal()))
+		display.Paint(rolloutProgress(s, display.IsTerminal()))
 		switch s.State {
 		case wire.RolloutHalted, wire.RolloutReturned:
 			outcome := "has halted"
@@ -76,29 +77,28 @@ var terminalLabels = map[string]string{"back": "rolled back", "off": "out of syn
 // change, and a bar for each other nonzero count of hives. Notes list the hives with the worst
 // problems, and then either the commands that continue a stopped rollout or what the rollout is
 // waiting for. A hive is "silent" if it has stopped sending status reports.
-func rolloutProgress(s wire.RolloutStatus, onTerminal bool) progress {
+func rolloutProgress(s wire.RolloutStatus, onTerminal bool) progress.State {
 	label := func(name string) string {
 		if text, ok := terminalLabels[name]; ok && onTerminal {
 			return text
 		}
 		return name
 	}
-	p := progress{title: fmt.Sprintf("%s %s step=%d", s.Rollout, s.State, s.Step), bars: []bar{{"done", s.Done, s.Hives}}}
-	// A bar is {name, done, total}.
-	for _, b := range []bar{{"back", s.Back, 0}, {"failed", s.Failed, 0}, {"off", s.Off, 0}, {"silent", s.Silent, 0}, {"left", s.LeftAlone, 0}} {
-		if b.done > 0 {
-			p.bars = append(p.bars, bar{label(b.name), b.done, s.Hives})
+	p := progress.State{Title: fmt.Sprintf("%s %s step=%d", s.Rollout, s.State, s.Step), Bars: []progress.Bar{{Name: "done", Done: s.Done, Total: s.Hives}}}
+	for _, b := range []progress.Bar{{Name: "back", Done: s.Back}, {Name: "failed", Done: s.Failed}, {Name: "off", Done: s.Off}, {Name: "silent", Done: s.Silent}, {Name: "left", Done: s.LeftAlone}} {
+		if b.Done > 0 {
+			p.Bars = append(p.Bars, progress.Bar{Name: label(b.Name), Done: b.Done, Total: s.Hives})
 		}
 	}
 	for _, h := range s.Worst[:min(len(s.Worst), maxListed)] {
-		p.notes = append(p.notes, fmt.Sprintf("%s %s: %q", h.Hive, label(h.Why), h.Error)) // quoted because the hive supplies the text
+		p.Notes = append(p.Notes, fmt.Sprintf("%s %s: %q", h.Hive, label(h.Why), h.Error)) // quoted because the hive supplies the text
 	}
 	switch {
 	case s.State == wire.RolloutHalted || s.State == wire.RolloutPaused:
-		p.notes = append(p.notes, "to continue: muster rollout resume "+s.Rollout, "to roll it back: muster rollout rollback "+s.Rollout,
+		p.Notes = append(p.Notes, "to continue: muster rollout resume "+s.Rollout, "to roll it back: muster rollout rollback "+s.Rollout,
 			"to end it without a rollback: muster rollout cancel "+s.Rollout)
 	case s.WaitingFor != "":
-		p.notes = append(p.notes, "waiting for "+s.WaitingFor)
+		p.Notes = append(p.Notes, "waiting for "+s.WaitingFor)
 	}
 	return p
 }

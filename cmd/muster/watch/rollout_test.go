@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"muster/cmd/muster/internal/progress"
 	"muster/wire"
 )
 
@@ -15,8 +16,8 @@ func TestWatchRollout_TranslatesOnlyOnATerminal(t *testing.T) {
 	}
 	render := func(width func() int) string {
 		var out strings.Builder
-		p := &painter{out: &out, width: width}
-		p.paint(rolloutProgress(status, p.isTerminal()))
+		p := &progress.Painter{Out: &out, Width: width}
+		p.Paint(rolloutProgress(status, p.IsTerminal()))
 		return strings.TrimPrefix(out.String(), "\x1b[J")
 	}
 	const wantTerminal = `v2 halted step=2

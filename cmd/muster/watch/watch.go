@@ -26,12 +26,18 @@ type Command struct {
 	Rack    rack    `cmd:"" help:"Show a rack's progress until it has joined or failed. Exit codes: 0 joined, 4 failed, 5 no reply, 130 interrupted."`
 	Hive    hive    `cmd:"" help:"Show the declared and reported state of a hive's agents as they change, until interrupted."`
 	Service service `cmd:"" help:"Show a service's backends, or why they are unknown, as they change, until interrupted."`
+	App     app     `cmd:"" help:"Show an app's progress until its newest version is good or has failed. Exit codes: 0 good, 4 failed or paused, 3 no such app, 5 no reply, 130 interrupted."`
 	Rollout rollout `cmd:"" help:"Show a rollout's progress until it ends or halts. Exit codes: 0 done, 4 halted, rolled back, cancelled or superseded, 3 no such rollout, 5 no reply, 130 interrupted."`
 }
 
 // pollInterval is the time between status requests while the key does not change. Polling covers a
 // broken KV watch, and statuses that change with time alone, as when a hive stops reporting.
 const pollInterval = 2 * time.Second
+
+const (
+	maxListed      = 3 // the most machines that the notes name per kind of problem
+	maxFailedPolls = 5 // consecutive failed status requests after which a command exits
+)
 
 // validateName returns a usage error if name is invalid. kind is the type of object, such as "rack".
 func validateName(kind, name string) error {

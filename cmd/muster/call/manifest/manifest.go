@@ -1,9 +1,10 @@
 // Package manifest reads the input files of `muster apply`, which declare the agents (workloads)
-// that each hive (host) should run. Start with [Find], and pass each file to [Fleet.Add].
+// that each hive (host) should run. Start with [Find], and pass each file to [Set.Add].
 //
-// Each YAML or JSON document is the body of a declare.apply request, which sets the desired state
-// of one hive's agents, with an added "hive" field. All documents for one hive are merged into one
-// request, so that the hive changes atomically.
+// A YAML or JSON document describes a hive or an app. That of a hive is the body of a declare.apply
+// request, with the added fields "hive" and "labels". All documents for one hive are merged into one
+// request, so that its agents change atomically. That of an app is the body of an app.apply request,
+// with the added field "app".
 package manifest
 
 import (
@@ -69,8 +70,9 @@ type Fleet map[string]*Hive
 
 // Hive holds the merged documents of one hive.
 type Hive struct {
-	Body    wire.Apply        // the declare.apply request to send
-	origins map[string]origin // the document that declares each agent; key "" is the hive's first document
+	Body    wire.Apply         // the declare.apply request to send
+	Labels  map[string]*string // the labels to set, and with nil those to remove
+	origins map[string]origin  // the document that declares each agent; key "" is the hive's first document
 }
 
 // Place returns the "file:line" that caused a declare.apply error, given the details of the error
@@ -86,10 +88,15 @@ func (h *Hive) Place(details map[string]any) string {
 	return cmp.Or(h.origins[agent], h.origins[""]).location(field)
 }
 
-// Add merges the documents in text, the contents of file, into f. It returns the first error of
+// Add is like [Set.Add], but ignores apps.
+func (f Fleet) Add(file string, text []byte) (errs []error) {
+	return Set{f, map[string]*App{}}.Add(file, text)
+}
+
+// Add merges the documents in text, the contents of file, into s. It returns the first error of
 // each invalid document, and any error in parsing the file. Each is prefixed with the file name
 // and, where known, the line.
-func (f Fleet) Add(file string, text []byte) (errs []error) {
+func (s Set) Add(file string, text []byte) (errs []error) {
 	var docs []*document.Document
 	var err error
 	switch {
@@ -101,7 +108,7 @@ func (f Fleet) Add(file string, text []byte) (errs []error) {
 		docs, err = document.YAML(text, reflect.TypeFor[entry]())
 	}
 	for _, d := range docs {
-		if e := f.add(origin{file, d}); e != nil {
+		if e := s.add(origin{file, d}); e != nil {
 			field, _ := e.Details["field"].(string)
 			errs = append(errs, fmt.Errorf("%s: %s", origin{file, d}.location(field), e.Message))
 		}
@@ -126,7 +133,7 @@ func (o origin) location(path string) string {
 	return fmt.Sprintf("%s:%d", o.file, o.Line(path))
 }
 
-// entry is the schema of a document: the fields of [wire.Apply], plus the hive's name.
+// entry is the schema of a document. It has either the fields of a hive or the last four, those of an app.
 type entry struct {
 	Hive       string                 `json:"hive"`
 	Agents     map[string]*wire.Agent `json:"agents"`
@@ -134,10 +141,16 @@ type entry struct {
 	Existing   bool                   `json:"existing"`    // fail if any of the agents is not declared yet
 	IfRevision *uint64                `json:"if_revision"` // fail unless the hive's stored desired state has this revision
 	Reply      string                 `json:"reply"`       // selects the reply format in a request; accepted but ignored here
+	Labels     map[string]*string     `json:"labels"`
+
+	App     string            `json:"app"`
+	Select  map[string]string `json:"select"`
+	Config  wire.Config       `json:"config"`
+	Rollout wire.AppRollout   `json:"rollout"`
 }
 
-// add validates one document and merges it into its hive's request.
-func (f Fleet) add(d origin) *wire.Error {
+// add validates one document and adds it to s.
+func (s Set) add(d origin) *wire.Error {
 	var e entry
 	if err := payload.Decode(d.JSON, &e); err != nil {
 		return wire.AsError(err)
@@ -147,15 +160,23 @@ func (f Fleet) add(d origin) *wire.Error {
 	if reflect.ValueOf(e).IsZero() {
 		return nil
 	}
+	if e.App != "" || e.Select != nil || e.Config != "" || !reflect.ValueOf(e.Rollout).IsZero() {
+		return s.addApp(e, d)
+	}
+	return s.Hives.add(e, d)
+}
+
+// add merges a document into its hive's request.
+func (f Fleet) add(e entry, d origin) *wire.Error {
 	if !wire.ValidName(e.Hive) {
 		return wire.Invalid("hive", "hive is required, and must match %s", wire.NamePattern)
 	}
-	if e.Agents == nil {
-		return wire.Invalid("agents", "agents is required")
+	if e.Agents == nil && e.Labels == nil {
+		return wire.Invalid("agents", "agents is required, unless the document sets labels")
 	}
 	h := f[e.Hive]
 	if h == nil {
-		h = &Hive{wire.Apply{Agents: map[string]*wire.Agent{}, DryRun: e.DryRun, Existing: e.Existing}, map[string]origin{"": d}}
+		h = &Hive{wire.Apply{Agents: map[string]*wire.Agent{}, DryRun: e.DryRun, Existing: e.Existing}, map[string]*string{}, map[string]origin{"": d}}
 		f[e.Hive] = h
 	}
 	h.Body.IfRevision = cmp.Or(h.Body.IfRevision, e.IfRevision)
@@ -176,6 +197,20 @@ func (f Fleet) add(d origin) *wire.Error {
 		default:
 			h.Body.Agents[name], h.origins[name] = agent, d
 		}
+	}
+	return h.addLabels(e)
+}
+
+func (h *Hive) addLabels(e entry) *wire.Error {
+	for _, key := range slices.Sorted(maps.Keys(e.Labels)) {
+		value := e.Labels[key]
+		switch earlier, isSet := h.Labels[key]; {
+		case !wire.ValidName(key) || value != nil && !wire.ValidName(*value):
+			return wire.Invalid("labels."+key, "keys and values of labels must match %s", wire.NamePattern)
+		case isSet && !reflect.DeepEqual(earlier, value):
+			return wire.Invalid("labels."+key, "label %s of hive %s has another value in an earlier document", key, e.Hive)
+		}
+		h.Labels[key] = value
 	}
 	return nil
 }

@@ -26,9 +26,28 @@ func Change(c wire.AgentChange, width int) (lines []string) {
 	if c.To == nil || from.Config == to.Config {
 		return lines
 	}
-	for _, d := range diffObjects("config", jsontext.Value(from.Config), jsontext.Value(to.Config)) {
+	return append(lines, describeDiffs(diffObjects("config", jsontext.Value(from.Config), jsontext.Value(to.Config)), c.From == nil, width)...)
+}
+
+// AppChange is like [Change] for the definition of an app. from is nil for a new app.
+func AppChange(from *wire.AppApply, to wire.AppApply, width int) []string {
+	encode := func(def wire.AppApply) jsontext.Value {
+		def.Prune = false            // it is a request, and no part of the definition
+		text, _ := json.Marshal(def) // def was decoded from JSON
+		return text
+	}
+	diffs := diffObjects("", encode(*cmp.Or(from, &wire.AppApply{})), encode(to))
+	for i := range diffs {
+		diffs[i].path = diffs[i].path[len("."):]
+	}
+	return describeDiffs(diffs, from == nil, width)
+}
+
+// describeDiffs returns a line for each difference. If isNew is true, the lines show only the new values.
+func describeDiffs(diffs []difference, isNew bool, width int) (lines []string) {
+	for _, d := range diffs {
 		before, after := screen.Cut(cmp.Or(d.before, "(none)"), width), screen.Cut(cmp.Or(d.after, "(none)"), width)
-		if c.From == nil {
+		if isNew {
 			lines = append(lines, d.path+" "+after)
 		} else {
 			lines = append(lines, fmt.Sprintf("%s %s → %s", d.path, before, after))

@@ -58,7 +58,10 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, directory users.Pa
 // copyFirst lists the streams whose messages refer to the contents of other streams, or are about
 // to change them. Streams are copied one after another, so whatever they refer to is then in the
 // backup too. The events streams come last; see copyStream.
-var copyFirst = []string{wire.StreamTriggers, wire.BucketStream(wire.BucketRollouts), wire.BucketStream(wire.BucketRacks)}
+var copyFirst = []string{
+	wire.StreamTriggers, wire.BucketStream(wire.BucketApps), wire.BucketStream(wire.BucketRollouts), wire.BucketStream(wire.BucketRacks),
+	wire.BucketStream(wire.BucketWanted), // refers to files and secrets
+}
 
 // isMusters reports whether a stream belongs to Muster, and not to another application.
 func isMusters(stream string) bool {

@@ -1,0 +1,205 @@
+package call
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"muster/cmd/muster/call/manifest"
+	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/ship"
+	"muster/internal/agentconfig"
+	"muster/wire"
+)
+
+// This file reads and checks the input of `muster apply`: its documents, and the files and secrets that
+// their configs name.
+
+// input is one file of documents.
+type input struct {
+	file     string
+	text     []byte
+	explicit bool // it was named with -f, and not found in a directory
+}
+
+// hookHives finds out which hives do not fetch files and secrets. Their hooks may give those fields of a
+// config another meaning, so apply must not reject them.
+type hookHives struct {
+	client *caller
+	known  map[string]bool
+}
+
+// has returns false for "", and for a hive whose features are unknown.
+func (h hookHives) has(ctx context.Context, hive string) bool {
+	if _, known := h.known[hive]; !known && hive != "" {
+		status, hasReported, err := hiveStatus(ctx, h.client, hive)
+		h.known[hive] = err == nil && hasReported && !slices.Contains(status.Features, wire.FeatureRunner)
+	}
+	return h.known[hive]
+}
+
+// readFiles reads all documents, and replaces each "from" in their configs by the digest of that local
+// file. It reports the errors of all files together. files is keyed by digest.
+func (c Apply) readFiles(ctx context.Context, stdin io.Reader, hooks hookHives) (set manifest.Set, files map[string]ship.File, err error) {
+	inputs, err := c.readInputs(ctx, stdin)
+	if err != nil {
+		return set, nil, err
+	}
+	set, errs := parseInputs(inputs)
+	// A directory may also hold YAML and JSON files that are meant for the agents.
+	shipped, found := shippedPaths(set), len(inputs)
+	if inputs = slices.DeleteFunc(inputs, func(in input) bool { return !in.explicit && shipped[realPath(in.file)] }); len(inputs) < found {
+		set, errs = parseInputs(inputs)
+	}
+	files, fileErrs := resolveFiles(ctx, set, hooks)
+	if errs = append(errs, fileErrs...); errs != nil {
+		return set, nil, exitWithCauses(cli.Refused, nothingChanged, errs...)
+	}
+	if len(set.Hives)+len(set.Apps) == 0 {
+		return set, nil, usageErrorf("no documents found in %s; in a directory, only .yaml, .yml and .json files are read", strings.Join(c.File.values, ", "))
+	}
+	return set, files, nil
+}
+
+func (c Apply) readInputs(ctx context.Context, stdin io.Reader) (inputs []input, err error) {
+	for _, path := range c.File.values {
+		files := []string{path}
+		if path == "" {
+			return nil, usageErrorf("-f is empty; check for an unset shell variable")
+		} else if path != "-" {
+			if files, err = manifest.Find(path); err != nil {
+				return nil, exitWithCauses(cli.Usage, nothingChanged, err)
+			}
+		}
+		for _, file := range files {
+			// A file that is named twice would define its apps twice.
+			if slices.ContainsFunc(inputs, func(in input) bool { return len(c.File.values) > 1 && in.file == file }) {
+				continue
+			}
+			text, err := readUpTo(ctx, file, stdin, manifest.MaxFile)
+			if err != nil {
+				return nil, exitWithCauses(cli.Usage, nothingChanged, err)
+			}
+			inputs = append(inputs, input{file, text, file == path})
+		}
+	}
+	return inputs, nil
+}
+
+func parseInputs(inputs []input) (set manifest.Set, errs []error) {
+	set = manifest.NewSet()
+	for _, in := range inputs {
+		errs = append(errs, set.Add(displayFileName(in.file), in.text)...)
+	}
+	return set, errs
+}
+
+// shippedPaths returns the real paths of the local files that the configs name.
+func shippedPaths(set manifest.Set) map[string]bool {
+	paths := map[string]bool{}
+	for _, c := range set.Configs() {
+		for _, r := range agentconfig.References(*c.Value) {
+			if r.From != nil {
+				paths[realPath(c.Resolve(*r.From))] = true
+			}
+		}
+	}
+	return paths
+}
+
+func realPath(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		path = resolved
+	}
+	absolute, _ := filepath.Abs(path) // fails only if the working directory is gone
+	return absolute
+}
+
+// resolveFiles hashes the local files that the configs name, and checks the resulting entries.
+func resolveFiles(ctx context.Context, set manifest.Set, hooks hookHives) (files map[string]ship.File, errs []error) {
+	files = map[string]ship.File{}
+	byPath, reported := map[string]ship.File{}, map[string]bool{}
+	fail := func(c manifest.Config, field string, err error) {
+		if place := c.Place(field); !reported[place] && !hooks.has(ctx, c.Hive) { // many hives may share a config through a YAML anchor
+			reported[place], errs = true, append(errs, fmt.Errorf("%s: %w", place, err))
+		}
+	}
+	for _, c := range set.Configs() {
+		resolved := true
+		*c.Value = agentconfig.Rewrite(*c.Value, func(r *agentconfig.Reference) {
+			if r.From == nil || r.SHA256 != "" {
+				return
+			}
+			path := c.Resolve(*r.From)
+			file, known := byPath[path]
+			if !known {
+				var err error
+				if file, err = ship.Describe(ctx, path); err != nil {
+					resolved = false
+					fail(c, r.Field, fmt.Errorf("config.%s: %w", r.Field, err))
+					return
+				}
+			}
+			byPath[path], files[file.SHA256], r.SHA256, r.Size = file, file, file.SHA256, file.Size
+		})
+		_, err := agentconfig.Parse(*c.Value)
+		if invalid, ok := errors.AsType[*agentconfig.Error](err); ok && resolved && strings.HasPrefix(invalid.Field, "files") {
+			fail(c, invalid.Field, invalid)
+		}
+	}
+	return files, errs
+}
+
+// checkReferences fails if a config names a secret or a digest that is not stored. It returns those of
+// the local files that must be uploaded.
+func checkReferences(ctx context.Context, client *caller, set manifest.Set, files map[string]ship.File, hooks hookHives) (uploads []ship.File, err error) {
+	type use struct{ hive, place string }
+	secrets, digests := map[string][]use{}, map[string][]use{}
+	for _, c := range set.Configs() {
+		for _, r := range agentconfig.References(*c.Value) {
+			if wire.ValidName(r.Secret.Name) {
+				secrets[r.Secret.Name] = append(secrets[r.Secret.Name], use{c.Hive, c.Place(r.Field)})
+			} else if agentconfig.ValidDigest(r.SHA256) {
+				digests[r.SHA256] = append(digests[r.SHA256], use{c.Hive, c.Place(r.Field)})
+			}
+		}
+	}
+	var missing []error
+	report := func(uses []use, problem string) {
+		if i := slices.IndexFunc(uses, func(u use) bool { return !hooks.has(ctx, u.hive) }); i >= 0 {
+			missing = append(missing, fmt.Errorf("%s: %s", uses[i].place, problem))
+		}
+	}
+	for names := range slices.Chunk(slices.Sorted(maps.Keys(secrets)), wire.PageMax) {
+		var page wire.Secrets
+		if err := client.request(ctx, wire.Subject(wire.Secret, "list"), wire.SecretQuery{Names: names}, &page); err != nil {
+			return nil, exitWithCauses(exitCodeOf(err), nothingChanged, err)
+		}
+		for _, name := range names {
+			if !slices.ContainsFunc(page.Secrets, func(s wire.SecretLine) bool { return s.Secret == name }) {
+				report(secrets[name], fmt.Sprintf("secret %s does not exist; create it with: muster secret set %[1]s", name))
+			}
+		}
+	}
+	for _, digest := range slices.Sorted(maps.Keys(digests)) {
+		var stored wire.FileStatus
+		if err := client.request(ctx, wire.Subject(wire.File, "status", digest), nil, &stored); err != nil && !hasCode(err, wire.FileNotFound) {
+			return nil, exitWithCauses(exitCodeOf(err), nothingChanged, err)
+		}
+		// Beginning the upload of a stored, unused file keeps it from being collected.
+		if file, isLocal := files[digest]; isLocal && (!stored.Complete || !stored.UnusedSince.IsZero()) {
+			uploads = append(uploads, file)
+		} else if !stored.Complete {
+			report(digests[digest], `no file with this SHA-256 is stored; give its local path with "from"`)
+		}
+	}
+	if missing != nil {
+		return nil, exitWithCauses(cli.Refused, nothingChanged, missing...)
+	}
+	return uploads, nil
+}

@@ -1,0 +1,139 @@
+// Package ship is the command line's side of shipping an app. [Upload] sends files to Muster, and a
+// [Follower] shows an app's progress until it has settled.
+package ship
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/progress"
+	"muster/cmd/muster/screen"
+	"muster/internal/ctxtime"
+	"muster/wire"
+)
+
+// Request sends a request and decodes the reply. Its error wraps the [*wire.Error] of an error reply.
+type Request func(ctx context.Context, subject string, body, reply any) error
+
+// Plain returns an error with only the message of an error reply, safe to print. It returns other
+// errors as they are.
+func Plain(err error) error {
+	if e, ok := errors.AsType[*wire.Error](err); ok {
+		return errors.New(screen.Safe(e.Message))
+	}
+	return err
+}
+
+// isTransient reports whether a request that failed with err may succeed if it is sent again.
+func isTransient(err error) bool {
+	if e, ok := errors.AsType[*wire.Error](err); ok {
+		return e.Code.Retryable()
+	}
+	e, ok := errors.AsType[*cli.Ended](err)
+	return !ok || e.Code == cli.Unavailable
+}
+
+// File is a local file.
+type File struct {
+	Path, SHA256 string
+	Size         int64
+}
+
+// Describe reads a file to compute its digest.
+func Describe(ctx context.Context, path string) (File, error) {
+	info, err := os.Stat(path) // opening a named pipe would block
+	switch {
+	case err != nil:
+		return File{}, fmt.Errorf("cannot read %s: %w", path, errors.Unwrap(err))
+	case !info.Mode().IsRegular():
+		return File{}, fmt.Errorf("%s is not a regular file; name each file, or ship an archive", path)
+	case info.Size() > wire.FileMax:
+		return File{}, fmt.Errorf("%s has %d bytes, the limit is %d", path, info.Size(), wire.FileMax)
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return File{}, err
+	}
+	defer f.Close()                                          //nolint:errcheck // read-only file
+	defer context.AfterFunc(ctx, func() { _ = f.Close() })() // ends the copy
+	sum := sha256.New()
+	size, err := io.Copy(sum, f)
+	return File{path, hex.EncodeToString(sum.Sum(nil)), size}, err
+}
+
+const (
+	// An upload gives up when it has made no progress for stallLimit.
+	stallLimit = 30 * time.Second
+	retryPause = 250 * time.Millisecond
+)
+
+// Upload stores files, and resumes those that are partly stored. It holds one chunk in memory.
+func Upload(ctx context.Context, request Request, files []File, display *progress.Painter) error {
+	for _, file := range files {
+		if err := upload(ctx, request, file, display); err != nil {
+			if ctx.Err() != nil {
+				return cli.Exit(cli.Interrupted, fmt.Errorf("upload %s: interrupted; run the command again to continue it", file.Path))
+			}
+			code := cli.Refused
+			if e, ok := errors.AsType[*cli.Ended](err); ok {
+				code = e.Code
+			}
+			return cli.Exit(code, fmt.Errorf("upload %s: %w", file.Path, Plain(err)))
+		}
+		display.Keep()
+	}
+	return nil
+}
+
+func upload(ctx context.Context, request Request, file File, display *progress.Painter) error {
+	f, err := os.Open(file.Path)
+	if err != nil {
+		return err
+	}
+	defer f.Close() //nolint:errcheck // read-only file
+	var stored wire.FileStatus
+	buffer, begun, progressAt := make([]byte, wire.FileChunk), false, time.Now()
+	for !stored.Complete {
+		if !begun {
+			err = request(ctx, wire.Subject(wire.File, "begin", file.SHA256), wire.FileBegin{Size: file.Size}, &stored)
+		} else {
+			chunk := buffer[:min(file.Size-stored.Received, wire.FileChunk)]
+			if _, err := f.ReadAt(chunk, stored.Received); err != nil {
+				return fmt.Errorf("the file cannot be read, or has changed: %w", err)
+			}
+			index := strconv.FormatInt(stored.Received/wire.FileChunk, 10)
+			if err = request(ctx, wire.Subject(wire.File, "put", file.SHA256, index), wire.Raw(chunk), &stored); err == nil {
+				display.Paint(uploadState(file, stored.Received, display.IsTerminal()))
+			}
+		}
+		if err == nil {
+			begun, progressAt = true, time.Now()
+		} else if !isTransient(err) || time.Since(progressAt) > stallLimit || !ctxtime.Sleep(ctx, retryPause) {
+			return err
+		}
+	}
+	return nil
+}
+
+// uploadState counts in KiB, or in MiB for a large file. Without a terminal, it counts in quarters of
+// the file, so that few lines are printed.
+func uploadState(file File, sent int64, onTerminal bool) progress.State {
+	name, unit := "KiB", int64(1<<10)
+	if file.Size > 10<<20 {
+		name, unit = "MiB", 1<<20
+	}
+	if !onTerminal {
+		sent = sent * 4 / file.Size * file.Size / 4
+	}
+	inUnits := func(bytes int64) int { return int((bytes + unit - 1) / unit) }
+	return progress.State{Title: "uploading " + filepath.Base(file.Path), Bars: []progress.Bar{{Name: name, Done: inUnits(sent), Total: inUnits(file.Size)}}}
+}
