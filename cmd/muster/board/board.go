@@ -1,10 +1,12 @@
 // Package board serves the board, a read-only web dashboard that shows the fleet's status summary,
-// a [glance.Picture]. Start with [Listen].
+// a [glance.Picture], and has a page for each hive, app, rollout, rack and service. Start with
+// [ListenWithPages].
 //
-// The page is rendered on the server and works without JavaScript. With JavaScript it receives
-// server-sent events: new content when the summary has changed, and otherwise only new timestamps.
-// All viewers (open pages) share one cached summary. Their requests refresh it; without viewers, a
-// background loop refreshes it every idlePollInterval.
+// Pages are rendered on the server and work without JavaScript. With JavaScript a page receives
+// server-sent events: new content when it has changed, and otherwise only new timestamps. All
+// viewers (open pages) of the overview share one cached summary. Their requests refresh it; without
+// viewers, a background loop refreshes it every idlePollInterval. Other pages are loaded only for
+// viewers. All URLs in a page are relative, so that the board works under any path prefix.
 package board
 
 import (
@@ -15,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"muster/cmd/muster/board/internal/pages"
 	"muster/cmd/muster/glance"
 	"muster/internal/ctxtime"
 	"muster/internal/network"
@@ -34,7 +37,7 @@ const (
 
 // contentSecurityPolicy restricts the page to the board's own scripts and assets, as a second
 // defence against markup in the text that it displays.
-const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'"
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'self'"
 
 // Board is a running dashboard server.
 type Board struct {
@@ -44,14 +47,26 @@ type Board struct {
 	stop    func()        // cancels polling
 	viewers chan struct{} // semaphore with one slot per open event stream
 
+	pages        *pages.Cache  // nil if the board has only the overview
+	pageRequests chan struct{} // semaphore; see maxPageRequests
+
 	mu     sync.Mutex // serializes poll and guards cached
 	poll   func() glance.Picture
 	cached glance.Picture
 }
 
-// Listen binds addr and serves the board until Close. poll must return the current status summary.
-// It is never called concurrently.
+// ListenWithPages binds addr and serves the whole board until Close, with data from poller.
+func ListenWithPages(addr string, poller *glance.Eye) (*Board, error) {
+	return listen(addr, poller.Look, poller)
+}
+
+// Listen is like [ListenWithPages], but serves only the overview. poll must return the current
+// status summary. It is never called concurrently.
 func Listen(addr string, poll func(context.Context) glance.Picture) (*Board, error) {
+	return listen(addr, poll, nil)
+}
+
+func listen(addr string, poll func(context.Context) glance.Picture, src pages.Source) (*Board, error) {
 	l, err := network.Listen(addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen for the board: %w", err)
@@ -62,9 +77,13 @@ func Listen(addr string, poll func(context.Context) glance.Picture) (*Board, err
 		poll: func() glance.Picture { return poll(ctx) },
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", b.servePage)
-	mux.HandleFunc("GET /events", b.serveEvents)
+	mux.HandleFunc("GET /{$}", b.serveOverview)
+	mux.HandleFunc("GET /events", b.serveOverviewEvents)
 	mux.Handle("GET /assets/{file}", http.FileServerFS(assets))
+	if src != nil {
+		b.pages, b.pageRequests = pages.NewCache(ctx, src), make(chan struct{}, maxPageRequests)
+		b.handlePages(mux)
+	}
 	b.server = &http.Server{
 		ReadHeaderTimeout: 5 * time.Second, WriteTimeout: writeTimeout, IdleTimeout: time.Minute,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -25,13 +25,13 @@ func summaryWithText(text string) glance.Picture {
 func TestTell(t *testing.T) {
 	const text = "<script>\r\n\nevent: ages\n"
 	var changed, same strings.Builder
-	if err := writeEvents(&changed, summaryWithText("other"), summaryWithText(text)); err != nil {
+	if err := writeOverviewEvents(&changed, frame{}, summaryWithText("other"), summaryWithText(text)); err != nil {
 		t.Fatal(err)
 	}
 	if got := changed.String(); strings.Count(got, "\n") != 6 || strings.Contains(got, "<script") || !strings.Contains(got, "&lt;script&gt;") {
 		t.Errorf("two events, in which text stays text:\n%s", got)
 	}
-	if err := writeEvents(&same, summaryWithText(text), summaryWithText(text)); err != nil || !strings.HasPrefix(same.String(), "event: ages") || same.Len() > 150 {
+	if err := writeOverviewEvents(&same, frame{}, summaryWithText(text), summaryWithText(text)); err != nil || !strings.HasPrefix(same.String(), "event: ages") || same.Len() > 150 {
 		t.Errorf("when only time has passed: %s, %v", &same, err)
 	}
 }
@@ -40,7 +40,7 @@ func TestContent_ShowsOffAsOutOfSync(t *testing.T) {
 	p := summaryWithText("h1")
 	p.Sections[0].Counts[0].State, p.Sections[0].Findings[0].State = "off", "off"
 	var out strings.Builder
-	if err := writeEvents(&out, glance.Picture{}, p); err != nil {
+	if err := writeOverviewEvents(&out, frame{}, glance.Picture{}, p); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"hives: <b>1 out of sync</b>", "<b>1</b> out of sync", "<mark>out of sync</mark>"} {

@@ -16,11 +16,10 @@ import (
 	"muster/internal/ctxtime"
 )
 
-// serveEvents handles the stream of server-sent events that keeps one browser's dashboard page up
-// to date. Once per glance.Every, the interval at which the fleet's status is polled, it sends the
-// events for the latest status summary (a glance.Picture). It returns when the browser disconnects
-// or a write fails or times out.
-func (b *Board) serveEvents(w http.ResponseWriter, r *http.Request) {
+// stream serves the server-sent events that keep one browser's page up to date. It calls update once
+// per glance.Every, which writes the events for the latest data and returns when that was loaded.
+// stream returns when the browser disconnects or a write fails or times out.
+func (b *Board) stream(w http.ResponseWriter, r *http.Request, update func(io.Writer) (time.Time, error)) {
 	select {
 	case b.viewers <- struct{}{}: // a semaphore with one slot per open stream
 		defer func() { <-b.viewers }()
@@ -39,34 +38,34 @@ func (b *Board) serveEvents(w http.ResponseWriter, r *http.Request) {
 		z := gzip.NewWriter(w)
 		out, flush = z, func() error { return errors.Join(z.Flush(), controller.Flush()) }
 	}
-	var sent glance.Picture
 	for r.Method != http.MethodHead && controller.SetWriteDeadline(time.Now().Add(writeTimeout)) == nil {
-		// Use the cached summary, or poll for a new one if that is older than glance.Every.
-		p := b.summary(glance.Every)
-		if writeEvents(out, sent, p) != nil || flush() != nil || !ctxtime.Sleep(r.Context(), glance.Every-time.Since(p.At)) {
+		loadedAt, err := update(out)
+		if err != nil || flush() != nil || !ctxtime.Sleep(r.Context(), glance.Every-time.Since(loadedAt)) {
 			return
 		}
-		sent = p
 	}
 }
 
-// writeEvents writes the events that update a page from the summary previous to current. A
-// "content" event with the new HTML is sent only if more than the timestamps changed. An "ages"
-// event is always sent, with the server's time and the time at which each section was observed.
-func writeEvents(out io.Writer, previous, current glance.Picture) error {
-	if !current.Same(previous) {
-		var content bytes.Buffer
-		if err := templates().ExecuteTemplate(&content, "content", current); err != nil {
-			return err
-		}
-		// Collapse whitespace, because a line break would end the event's data field.
-		fmt.Fprintf(out, "event: content\ndata: %s\n\n", bytes.Join(bytes.Fields(content.Bytes()), []byte(" ")))
+// writeContent writes a "content" event with the output of the named template.
+func writeContent[V overview | objectPage](out io.Writer, template string, view V) error {
+	var content bytes.Buffer
+	if err := templates().ExecuteTemplate(&content, template, view); err != nil {
+		return err
 	}
-	asOf := map[string]string{}
-	for _, s := range current.Sections {
-		asOf[sectionID(s.Title)] = timestamp(s.AsOf)
-	}
-	ages, err := json.Marshal(map[string]any{"now": timestamp(time.Now()), "as_of": asOf}, json.Deterministic(true))
+	// A line break would end the event's data field. Spaces are significant in configs.
+	_, err := fmt.Fprintf(out, "event: content\ndata: %s\n\n", lineBreaks.Replace(content.String()))
+	return err
+}
+
+var lineBreaks = strings.NewReplacer("\r", " ", "\n", " ")
+
+// writeAges writes an "ages" event with the server's time, and the time at which each section was
+// observed. asOf maps sections' ids to timestamps.
+func writeAges(out io.Writer, asOf map[string]string) error {
+	ages, err := json.Marshal(struct {
+		AsOf map[string]string `json:"as_of"`
+		Now  string            `json:"now"`
+	}{asOf, timestamp(time.Now())}, json.Deterministic(true))
 	if err == nil {
 		_, err = fmt.Fprintf(out, "event: ages\ndata: %s\n\n", ages)
 	}

@@ -81,8 +81,8 @@ func Open(dial func(...nats.Option) (*nats.Conn, error), name string, fns []spec
 	e.addSurveySection(serversTitle, streamReportCommand, (*survey).servers)
 	e.addSurveySection(replicasTitle, replicaListCommand, (*survey).replicas)
 	for _, fn := range fns {
-		e.functionNames = append(e.functionNames, fn.Name)
 		if g := fn.Glance; g != nil {
+			e.functionNames = append(e.functionNames, fn.Name)
 			e.optional[fn.Name], e.optional[g.Title] = g.Optional, g.Optional
 			e.addSection(g.Title, g.More, func(ctx context.Context) (spec.Summary, error) {
 				sum, err := g.Look(ctx, e.opCaller(fn.Name))

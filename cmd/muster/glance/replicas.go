@@ -43,6 +43,11 @@ const (
 	replicaListCommand = "nats micro ls"
 )
 
+// withoutReplica says what happens while an optional function has no replica.
+var withoutReplica = map[string]string{
+	wire.Registry: "custom functions are unchecked and their reactions wait", wire.App: "apps are unchecked and do not change",
+}
+
 // unresponsiveFinding is shown when one of the status poll's requests timed out and its retry
 // succeeded. That is the only evidence of a frozen replica, which does not reply to pings but still
 // receives its share of requests.
@@ -128,7 +133,8 @@ func summarizeVersions(all []functionReplicas) (s spec.Summary) {
 		switch command := "nats micro ls " + wire.Service(fn.function); {
 		case len(versions) == 0 && fn.optional:
 			s.Findings = append(s.Findings, spec.Finding{
-				Name: fn.function, State: stateUnchecked, Grade: spec.UnderWay, More: command, Detail: "no replica responds, so custom functions are unchecked and their reactions wait; start one: muster serve " + fn.function,
+				Name: fn.function, State: stateUnchecked, Grade: spec.UnderWay, More: command,
+				Detail: "no replica responds, so " + withoutReplica[fn.function] + "; start one: muster serve " + fn.function,
 			})
 		case len(versions) == 0:
 			s.Add(spec.Finding{ // unlike a plain append, Add also counts the finding

@@ -24,7 +24,7 @@ func startBoard(addr cli.Address, dial func(...nats.Option) (*nats.Conn, error),
 	if err != nil {
 		return nil, err
 	}
-	b, err := board.Listen(string(addr), poller.Look) // Look fetches the current status summary
+	b, err := board.ListenWithPages(string(addr), poller)
 	if err != nil {
 		poller.Close()
 		return nil, err

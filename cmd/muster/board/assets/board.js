@@ -1,5 +1,5 @@
-// Keeps the status dashboard (page.html) up to date. The server renders all HTML and sends it as
-// server-sent events. This script merges it into the page, and advances the displayed ages between events.
+// Keeps a page of the board up to date. The server renders all HTML and sends it as server-sent
+// events. This script merges it into the page, and advances the displayed ages between events.
 "use strict";
 
 // The connection counts as lost after this long without an event. The server's slowest poll is shorter.
@@ -34,14 +34,15 @@ function updateAges() {
   for (const t of main.querySelectorAll(".age")) setText(t, formatAge(now - timeOf(t)));
   // A problem's duration is measured up to the last observation of its section, not up to now.
   for (const t of main.querySelectorAll(".duration")) setText(t, formatAge(timeOf(t.closest("section").querySelector(".age")) - timeOf(t)));
-  document.title = `${main.querySelector("h1").textContent} · Muster`;
+  document.title = `${main.querySelector("h1").textContent.trim()} · Muster`;
 }
 
 // Closes the stream and greys out everything that has a severity class. The timer below reconnects.
 function onConnectionLost() {
   source.close();
-  for (const graded of main.querySelectorAll(".well, .under_way, .wrong")) graded.className = "unknown";
-  const headline = main.querySelector("h1");
+  for (const graded of main.querySelectorAll("#banner, .well, .under_way, .wrong")) graded.className = "unknown";
+  for (const empty of main.querySelectorAll(".empty")) setText(empty, "Not known.");
+  const headline = document.getElementById("headline");
   if (!headline.textContent.startsWith("Status unknown")) setText(headline, `Status unknown since ${serverClock.textContent}`);
   setText(main.querySelector("#banner p"), "This page cannot reach the board and is retrying. The last known state is shown below.");
 }
@@ -50,12 +51,15 @@ function onConnectionLost() {
 // server's time and the time at which each section was last observed.
 function connect() {
   connectedAt = Date.now();
-  source = new EventSource("events");
+  source = new EventSource(main.dataset.events);
   source.addEventListener("error", onConnectionLost);
   source.addEventListener("content", (event) => {
     Idiomorph.morph(main, event.data, {
       morphStyle: "innerHTML",
-      callbacks: { beforeAttributeUpdated: (name) => name !== "open" }, // keep expanded <details> open
+      callbacks: {
+        beforeAttributeUpdated: (name) => name !== "open", // keep expanded <details> open
+        beforeNodeMorphed: (node) => node.id !== "filter", // keep what the viewer is typing
+      },
     });
   });
   source.addEventListener("ages", (event) => {
@@ -68,8 +72,25 @@ function connect() {
   });
 }
 
+// A browser opens at most six HTTP/1 connections to a host, so streams in hidden tabs would block
+// further pages. Only the overview stays connected there, because its title serves as an alert.
+const isSuspended = () => document.hidden && main.dataset.events !== "./events";
+
+function onVisibilityChange() {
+  if (isSuspended()) {
+    source.close();
+    document.title = `${main.querySelector("h1").firstChild.textContent.trim()} · Muster`; // without the state
+  } else if (source.readyState === EventSource.CLOSED) {
+    if (Date.now() - clockSyncedAt > eventTimeoutMs) onConnectionLost(); // until the first event
+    connect();
+  }
+}
+
+document.addEventListener("visibilitychange", onVisibilityChange);
 connect();
+onVisibilityChange();
 setInterval(() => {
+  if (isSuspended()) return;
   if (Date.now() - Math.max(clockSyncedAt, connectedAt) > eventTimeoutMs) onConnectionLost();
   if (source.readyState === EventSource.CLOSED) connect();
   updateAges();

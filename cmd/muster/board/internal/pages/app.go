@@ -1,0 +1,133 @@
+package pages
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+// appGrade returns the same grade as the overview's section of apps.
+func appGrade(l wire.AppLine) spec.Grade {
+	switch l.State {
+	case wire.AppHealthy:
+		if l.Message != "" { // some hives have drifted or are no longer selected
+			return spec.UnderWay
+		}
+		return spec.Well
+	case wire.AppUpdating, wire.AppRemoving:
+		return spec.UnderWay
+	}
+	return spec.Wrong
+}
+
+func appHiveGrade(state string) spec.Grade {
+	switch state {
+	case wire.AppHiveHealthy:
+		return spec.Well
+	case wire.AppHivePending, wire.AppHiveUnselected, wire.AppHiveDestroyed:
+		return spec.UnderWay
+	}
+	return spec.Wrong
+}
+
+func versionGrade(state string) spec.Grade {
+	return map[string]spec.Grade{"good": spec.Well, "new": spec.UnderWay, "failed": spec.Wrong}[state]
+}
+
+// version displays a version number, or nothing for 0.
+func version(n int) Cell {
+	if n == 0 {
+		return nil
+	}
+	return textf("v%d", n)
+}
+
+func loadApps(ctx context.Context, src Source, r Route) (Page, error) {
+	var list wire.Apps
+	if err := src.Call(ctx, wire.App, "list", wire.Page{After: r.after, Limit: listRows}, &list); err != nil {
+		return Page{}, err
+	}
+	s := newList(r, list.Next, "app", "state", "version", "healthy hives", "detail")
+	for _, l := range list.Apps {
+		grade := appGrade(l)
+		s.addRow(link(apps, l.App), badge(l.State, grade), version(l.Version), progress(Bar{"healthy hives", l.Healthy, l.Hives, grade}), text(l.Message))
+	}
+	return Page{Sections: []Section{s}}, nil
+}
+
+func loadApp(ctx context.Context, src Source, r Route) (Page, error) {
+	var status wire.AppStatus
+	if err := src.Call(ctx, wire.App, "status", nil, &status, r.Name); err != nil {
+		return Page{}, err
+	}
+	p := Page{State: stateLabel(status.State), Grade: appGrade(status.AppLine), Message: status.Message, Sections: []Section{appSummary(status)}}
+	// A rollout that has brought the newest version to all hives adds nothing to the summary's link.
+	settled := status.Version == status.Good && status.State != wire.AppUpdating && status.State != wire.AppRollingBack
+	if !settled && wire.ValidName(status.Rollout) {
+		var rollout wire.RolloutStatus
+		err := src.Call(ctx, wire.Rollout, "status", nil, &rollout, status.Rollout)
+		if !hasCode(err, wire.RolloutNotFound) { // not started yet, or removed
+			s := rolloutProgress("rollout", rollout)
+			s.err = err
+			p.Sections = append(p.Sections, s)
+		}
+	}
+	if len(status.Failures) > 0 {
+		p.Sections = append(p.Sections, problemHives("failures", status.Failures))
+	}
+	p.Sections = append(p.Sections, appHives(status), appVersions(status), appChanges(status))
+	return p, nil
+}
+
+func appSummary(status wire.AppStatus) Section {
+	s := Section{Title: "summary", Bars: []Bar{{"healthy hives", status.Healthy, status.Hives, appGrade(status.AppLine)}}}
+	s.addFact("state", badge(status.State, appGrade(status.AppLine)))
+	s.addFact("newest version", version(status.Version))
+	s.addFact("last good version", version(status.Good))
+	if selector := formatLabels(status.Select); selector != "" {
+		s.addFact("selector", Cell{{Text: selector, Href: Route{Kind: hives, labelFilter: selector}.URL()}})
+	}
+	s.addFact("rollout", link(rollouts, status.Rollout))
+	s.addFact("owner", text(status.Owner))
+	return s
+}
+
+func appHives(status wire.AppStatus) Section {
+	s := Section{Title: "hives", Columns: []string{"hive", "state", "version", "detail"}, Empty: "The app's status lists no hives."}
+	for _, a := range status.Agents {
+		s.addRow(link(hives, a.Hive), badge(a.State, appHiveGrade(a.State)), version(a.Version), text(a.Detail))
+	}
+	total := 0
+	var counts Cell
+	for _, state := range slices.Sorted(maps.Keys(status.Counts)) {
+		if n := status.Counts[state]; n > 0 {
+			total += n
+			counts = append(counts, badge(fmt.Sprintf("%d %s", n, state), appHiveGrade(state))...)
+		}
+	}
+	if total > len(s.Rows) {
+		s.Footer = slices.Concat(textf("%d of %d hives are listed. In total:", len(s.Rows), total), counts)
+	}
+	return s
+}
+
+func appVersions(status wire.AppStatus) Section {
+	s := Section{Title: "versions", Columns: []string{"version", "state", "hives", "created", "by", "config"}, Empty: "The app has no versions."}
+	for _, v := range status.Versions {
+		s.addRow(version(v.Version), badge(v.State, versionGrade(v.State)), number(v.Hives), ago(v.Created), author(v.By),
+			config(fmt.Sprintf("config-v%d", v.Version), v.Config))
+	}
+	return s
+}
+
+func appChanges(status wire.AppStatus) Section {
+	s := Section{Title: "recent changes", Columns: []string{"when", "who", "what"}, Empty: "No changes are stored."}
+	for _, c := range status.Changes {
+		s.addRow(ago(c.Time), author(c.By), text(c.Change))
+	}
+	return s
+}
