@@ -61,15 +61,3 @@ func TestOperations_BackupAndRestore(t *testing.T) {
 		t.Errorf("a new server with the backup holds %s", now)
 	}
 }
-
-// natsTool builds the nats command-line tool, and returns its path.
-func natsTool(t *testing.T) string {
-	t.Helper()
-	build := exec.Command("go", "tool", "-modfile=tools/go.mod", "-n", "nats")
-	build.Dir = ".."
-	tool, err := build.Output()
-	if err != nil {
-		t.Fatalf("build the nats tool: %v", err)
-	}
-	return strings.TrimSpace(string(tool))
-}

@@ -307,5 +307,7 @@ var rolloutErrorCodes = map[wire.Code]struct {
 	"RolloutNotFound": {404, false},
 	"RolloutState":    {409, false},
 	"FunctionRunning": {409, false},
-	"RecordNotFound":  {404, false},
+	"AppNotFound":     {404, false}, "AppState": {409, false}, "FileNotFound": {404, false}, "DigestMismatch": {400, false},
+	"SecretNotFound": {404, false}, "InUse": {409, false}, "NotDeclared": {403, false},
+	"RecordNotFound": {404, false},
 }

@@ -21,6 +21,7 @@ func TestClient_HasACallForEachOp(t *testing.T) {
 	calls := map[string]reflect.Type{
 		wire.Declare: reflect.TypeFor[client.DeclareCalls](), wire.Join: reflect.TypeFor[client.JoinCalls](), wire.Resolve: reflect.TypeFor[client.ResolveCalls](),
 		wire.Rollout: reflect.TypeFor[client.RolloutCalls](), wire.Registry: reflect.TypeFor[client.RegistryCalls](),
+		wire.App: reflect.TypeFor[client.AppCalls](), wire.File: reflect.TypeFor[client.FileCalls](), wire.Secret: reflect.TypeFor[client.SecretCalls](),
 	}
 	for _, fn := range functions.Values() {
 		if calls[fn.Name] == nil {

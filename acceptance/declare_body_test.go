@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -119,7 +120,9 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 				case "set", "create":
 					required = []string{"state"}
 				}
-				if len(required) == 0 {
+				if op == "logs" { // the body is accepted, but no hive runs
+					got.mustFailWith(t, wire.Unavailable)
+				} else if len(required) == 0 {
 					got.mustSucceed(t)
 				} else if e := got.mustFailWith(t, wire.InvalidRequest); e.Details["field"] != required[0] {
 					t.Errorf("%s of %q: field %v, want %s", op, body, e.Details["field"], required[0])
@@ -135,7 +138,7 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 				t.Errorf("a panic: %s", line)
 			}
 		}
-		if value, _ := wantedBucket(t, nc).value("h1"); value != `{"agents":{"h1":{"state":"up"}}}` {
+		if value, _ := wantedBucket(t, nc).value("h1"); !regexp.MustCompile(`^{"agents":{"h1":{"state":"up","config":{"muster_restart":"[^"]+"}}}}$`).MatchString(value) {
 			t.Errorf("garbage was stored: %s", value)
 		}
 		if asked < 400 {

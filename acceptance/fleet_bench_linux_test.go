@@ -111,6 +111,33 @@ func BenchmarkFleet(b *testing.B) {
 	b.ReportMetric(peak, "MB/replica")
 }
 
+// BenchmarkBoardHives measures the median time and the size of the board's pages of hives, with 10,000
+// reporting and labelled hives. No page comes from the board's cache. Run it with -benchtime 1x.
+func BenchmarkBoardHives(b *testing.B) {
+	url, nc := startLargeFleet(b, 10_000, 10_000)
+	storeHives(b, nc, wire.BucketLabels, 10_000, func(i int) string { return fmt.Sprintf(`{"labels":{"role":"web","zone":"z%d"}}`, i%10) })
+	replica := serveProcess(b, url, "--board", "127.0.0.1:0")
+	replica.waitBoardText("<b>9900</b> in sync")
+	for _, page := range []struct{ unit, path, text string }{
+		{"list", "/hives", "10000 in total"},
+		{"by-name", "/hives?name=H0099", "100 found"},
+		{"by-label", "/hives?label=zone%3Dz7", "1000 found"},
+		{"hive", "/hives/h009999", "zone=z9"},
+	} {
+		var took []float64
+		for range 9 {
+			time.Sleep(time.Second) // the cached page expires
+			began := time.Now()
+			_, body := fetch(b, replica.boardURL()+page.path)
+			if took = append(took, time.Since(began).Seconds()*1000); !strings.Contains(body, page.text) {
+				b.Fatal(body)
+			}
+			b.ReportMetric(float64(len(body))/1000, "KB/"+page.unit)
+		}
+		b.ReportMetric(slices.Sorted(slices.Values(took))[len(took)/2], "ms/"+page.unit)
+	}
+}
+
 // BenchmarkBoard measures the CPU use of a replica that serves the board (web dashboard) for 10,000
 // reporting hives: for 30 s with one viewer, then for 30 s with none. Run it with -benchtime 1x.
 func BenchmarkBoard(b *testing.B) {

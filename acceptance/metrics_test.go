@@ -52,8 +52,8 @@ func TestSeriesStayFew(t *testing.T) {
 			mustRequest(t, nc, fmt.Sprintf("muster.declare.view.user@hive-%d", i), "").mustFailWith(t, "InvalidRequest")
 		}
 		after := series(t, p)
-		if len(after) >= 1000 || len(after)-len(before) >= 50 {
-			t.Errorf("%d series, were %d at the start; must stay under 1000 and grow by under 50", len(after), len(before))
+		if len(after) >= 1500 || len(after)-len(before) >= 50 {
+			t.Errorf("%d series, were %d at the start; must stay under 1500 and grow by under 50", len(after), len(before))
 		}
 		for name := range after {
 			if strings.Contains(name, "user") {

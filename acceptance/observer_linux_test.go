@@ -4,6 +4,7 @@ package acceptance
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"regexp"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/agentconfig"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -41,6 +43,7 @@ func delayAllowance() time.Duration {
 //   - No rollout updates a healthy hive while its failure budget, which is one hive, is used up.
 type observer struct {
 	*webFleet
+	replicas []*program
 
 	mu       sync.Mutex
 	observed map[string]*observedHive
@@ -60,8 +63,7 @@ type observedHive struct {
 // startObserver starts two replicas and hives that serve v1, and observes them until the test ends.
 func startObserver(t *testing.T, hives int) *observer {
 	o := &observer{webFleet: newWebFleet(t, natstest.Start(t).URL(), hives), observed: map[string]*observedHive{}}
-	serveProcess(t, o.url)
-	serveProcess(t, o.url)
+	o.replicas = []*program{serveProcess(t, o.url), serveProcess(t, o.url)}
 	for _, h := range o.hives {
 		o.observed[h.name] = &observedHive{}
 		o.disturb(h, h.start)
@@ -131,7 +133,9 @@ func (o *observer) onDeclaration(m jetstream.Msg) {
 		version = versionVariable.FindStringSubmatch(string(web.Config))[1]
 	}
 	// Rollouts are named after their version, so this excludes rollbacks and direct changes.
-	forward := m.Headers().Get(wire.HeaderCECausationID) == wire.ByRollout+version
+	stamp, _ := agentconfig.StampOf(d.Agents["web"].Config)
+	cause := m.Headers().Get(wire.HeaderCECausationID)
+	forward := cause == wire.ByRollout+version || cause == fmt.Sprint(wire.ByRollout, "app-web-v", stamp.Version)
 	meta, _ := m.Metadata()
 
 	o.mu.Lock()
@@ -147,7 +151,7 @@ func (o *observer) onDeclaration(m jetstream.Msg) {
 				version, name, o.hives[i].name, o.observed[o.hives[i].name].version)
 		}
 	}
-	o.t.Logf("%s is declared %q by %q", name, version, m.Headers().Get(wire.HeaderCECausationID))
+	o.t.Logf("%s is declared %q by %q", name, version, cause)
 	s.usesBudget = forward && (s.healthy || s.usesBudget)
 	s.revision, s.version, s.healthy = meta.Sequence.Stream, version, false
 }

@@ -30,12 +30,14 @@ func (f *webFleet) rollOut(version, deadline, onFailure string) wire.RolloutStat
 	return f.waitRollout(version)
 }
 
-// requireServing fails the test if fewer than n hives answer HTTP requests at any time.
-func (f *webFleet) requireServing(n int) {
+// requireServing fails the test if fewer than n hives answer HTTP requests at any time, until
+// stop is called.
+func (f *webFleet) requireServing(n int) (stop func()) {
 	var done sync.WaitGroup
+	required, cancel := context.WithCancel(f.t.Context())
 	f.t.Cleanup(done.Wait)
 	done.Go(func() {
-		for ; f.t.Context().Err() == nil; <-time.After(50 * time.Millisecond) {
+		for ; required.Err() == nil; <-time.After(50 * time.Millisecond) {
 			ctx, cancel := context.WithCancel(context.Background())
 			versions, serving := make(chan string, len(f.hives)), 0
 			for _, h := range f.hives {
@@ -52,6 +54,7 @@ func (f *webFleet) requireServing(n int) {
 			}
 		}
 	})
+	return func() { cancel(); done.Wait() }
 }
 
 func TestObserver_AppSurvivesBadRollouts(t *testing.T) {

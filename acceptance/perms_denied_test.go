@@ -96,11 +96,14 @@ var privateSubjects = []string{
 	"$JS.API.CONSUMER.MSG.NEXT.KV_muster_racks.muster-join", "$JS.API.CONSUMER.DELETE.KV_muster_racks.muster-join",
 	"$SRV.INFO.muster-sled", "$SYS.REQ.SERVER.PING", "muster.sled.P.two.commit", "muster.sled.P.two.start", "muster.sled.P.two.reset",
 	"_INBOX.operator.operator.x",
+	"$KV.muster_secrets.db", "$JS.API.STREAM.MSG.GET.KV_muster_secrets", "$JS.API.DIRECT.GET.KV_muster_files", "$KV.muster_apps.web",
+	"muster.secret.fetch.h2.db.v", "muster.file.fetch.h2.x.0", "muster.hive.h2.logs.web", "muster.trigger.secret.set.db",
 }
 
 var privateSubscriptions = []string{
 	">", "*.>", "muster.>", "muster.declare.>", "muster.declare.set.> declare", "$KV.>", "$JS.>", "_INBOX.>", "_INBOX.hive.>", "_INBOX.hive.h2.>",
 	"_INBOX.function.all.>", "_INBOX.sled.P.two.>", "muster.sled.P.two.identity sled", "muster.sled.P.two.prepare", "$JS.EVENT.ADVISORY.>",
+	"muster.hive.h2.logs.*", "muster.secret.set.>", "_INBOX.function.hive.>",
 }
 
 // TestPerms_EachIsKeptToItsOwn: every role tries what is not its own.
@@ -112,7 +115,7 @@ func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
 			for _, op := range fn.Ops {
 				subject := fn.Name + "." + op.Name + strings.Repeat(".x", len(op.IDs))
 				requests = append(requests, "muster."+subject)
-				if op.Changes {
+				if op.Changes || op.Restricted || op.Private {
 					changes = append(changes, "muster."+subject)
 					triggers = append(triggers, "muster.trigger."+subject)
 				}
@@ -121,14 +124,14 @@ func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
 		everything := func(lists ...[]string) []string { return slices.Concat(lists...) }
 
 		hive := s.connectRestricted(t, "hive.h1")
-		hive.checkDenied(everything(privateSubjects, requests, triggers, []string{"_SRV.PING", "$SRV.INFO.muster-declare", "$KV.muster_reported.h2", "$KV.muster_sleds.P.one", "muster.sled.P.two.identity"}), privateSubscriptions)
+		hive.checkDenied(everything(privateSubjects, requests, triggers, []string{"_INBOX.function.hive.h2.x", "_INBOX.function.all.x", "_SRV.PING", "$SRV.INFO.muster-declare", "$KV.muster_reported.h2", "$KV.muster_sleds.P.one", "muster.sled.P.two.identity"}), privateSubscriptions)
 		sled := s.connectRestricted(t, "sled.P.one")
 		sled.checkDenied(everything(privateSubjects, requests, triggers, []string{"$KV.muster_sleds.P.two", "$KV.muster_reported.h1"}),
 			everything(privateSubscriptions, []string{"muster.sled.*.*.identity sled", "muster.sled.P.one.> sled", "muster.sled.P.one.prepare"}))
 		s.connectRestricted(t, "operator.operator").checkDenied(without(privateSubjects, "_INBOX.operator.operator.x"), privateSubscriptions)
 		s.connectRestricted(t, "reader.reader").checkDenied(everything(privateSubjects, changes, triggers), privateSubscriptions)
 		s.connectRestricted(t, "trigger.trigger").checkDenied(everything(privateSubjects, requests, []string{"$JS.API.DIRECT.GET.MUSTER_DEAD"}), privateSubscriptions)
-		s.connectRestricted(t, "dead.dead").checkDenied(everything(privateSubjects, requests, []string{"$JS.API.STREAM.MSG.DELETE.MUSTER_EVENTS"}), privateSubscriptions)
+		s.connectRestricted(t, "dead.dead").checkDenied(everything(without(privateSubjects, "muster.trigger.secret.set.db"), requests, []string{"$JS.API.STREAM.MSG.DELETE.MUSTER_EVENTS"}), privateSubscriptions)
 		s.connectRestricted(t, "function.all").checkDenied([]string{
 			"$JS.API.STREAM.DELETE.KV_muster_wanted", "$JS.API.STREAM.UPDATE.KV_muster_wanted", "$JS.API.STREAM.PURGE.KV_muster_wanted",
 			"$KV.muster_sleds.P.one", "muster.sled.P.one.prepare", "muster.sled.P.one.share", "muster.declare.set.h1.a",

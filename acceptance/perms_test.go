@@ -57,6 +57,7 @@ func (l *trace) Tracef(format string, v ...any) {
 // uses maps each function to a scenario that exercises all of its permissions.
 var uses = map[string]func(t *testing.T, operator, reader *nats.Conn){
 	wire.Declare: useDeclare, wire.Join: useJoin, wire.Resolve: useResolve, wire.Rollout: useRollout, wire.Registry: useRegistry,
+	wire.App: useApp, wire.File: useFile, wire.Secret: useSecret,
 }
 
 // TestPerms_EverythingRunsOnThem runs functions, sleds, a hive and an operator, each with its own generated permissions.
@@ -102,6 +103,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 		}
 		usePrune(t, operator)
 		mustRequest(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).mustSucceed(t)
+		useAssetsAsHive(t, operator, s.connect("hive.h1"))
 		useTriggers(t, s.connect("trigger.trigger"))
 		if err := s.connect("dead.dead").Publish("muster.trigger.nosuch.op", nil); err != nil { // a function has to find it
 			t.Fatal(err)
@@ -240,7 +242,7 @@ func useResolve(t *testing.T, operator, reader *nats.Conn) {
 func useTriggers(t *testing.T, nc *nats.Conn) {
 	t.Helper()
 	for i, fn := range functions.Values() {
-		changes := slices.IndexFunc(fn.Ops, func(op runtime.Op) bool { return op.Changes })
+		changes := slices.IndexFunc(fn.Ops, func(op runtime.Op) bool { return op.Triggerable() })
 		if changes < 0 {
 			continue // it takes none
 		}
@@ -263,7 +265,7 @@ var rarelyUsed = map[string]string{
 }
 
 // scans are for a large fleet. TestFleet_OnTwoReplicas has one.
-var scans = regexp.MustCompile(`\.CONSUMER\.(CREATE|MSG\.NEXT|DELETE)\.KV_muster_(wanted|reported|labels|rollouts)\.\*(\.\$KV\.\w+\.\*)?$`)
+var scans = regexp.MustCompile(`\.CONSUMER\.(CREATE|MSG\.NEXT|DELETE)\.KV_muster_(wanted|reported|labels|rollouts|apps)\.\*(\.\$KV\.\w+\.\*)?$`)
 
 // sharedSetup matches the requests that the first function makes on behalf of all: looking up and
 // creating buckets and streams, and dead-lettering unroutable triggers.

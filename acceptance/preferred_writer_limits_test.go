@@ -17,7 +17,7 @@ import (
 // The preferred writer's extra subscriptions never crowd out the ones that it needs. Under a low
 // limit it makes none, and under a higher one it still gets most changes.
 func TestReplicas_FitMaxSubscriptions(t *testing.T) {
-	for _, limit := range []int{150, 1000} {
+	for _, limit := range []int{200, 1000} {
 		t.Run(strconv.Itoa(limit), func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
 				s := natstest.Start(t, natstest.With(func(o *server.Options) { o.MaxSubs = limit }))

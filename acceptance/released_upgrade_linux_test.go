@@ -119,6 +119,30 @@ func TestReleased_HiveStoreKeepsRunningAgents(t *testing.T) {
 	h.waitServing("")
 }
 
+// A released hive would stop its working process and start a program that is not there.
+func TestReleased_HiveGetsNoAppWithFiles(t *testing.T) {
+	f := startReleasedFleet(t)
+	terminate(f.replica)
+	serveProcess(t, f.url)
+	f.hives[0].upgrade()
+	old, before := f.hives[1], f.hives[1].apps()
+	def := webApp(fmt.Sprintf(`{"command":[%q],"env":{"VERSION":"v2","PORT":"%d"},"files":{"f":{"text":"x"}}}`, f.app, f.port))
+	def.Select = map[string]string{"tier": "web"}
+	applyApp(t, f.nc, "web", def)
+	waitApp(t, f.nc, "web", func(s *wire.AppStatus) bool {
+		return s.State == wire.AppDegraded && s.Good == 1 && s.Counts[wire.AppHiveUnsupported] == 2 && strings.Contains(s.Message, "upgrade this hive")
+	})
+	if f.hives[0].waitServing("v2"); !maps.Equal(old.apps(), before) {
+		t.Errorf("the processes on the old hive were %v, and are %v", before, old.apps())
+	}
+	f.request("declare.logs.h2.web", "").mustFailWith(t, wire.InvalidRequest)
+
+	// The hive was declared by hand, so only a new version replaces its config.
+	old.upgrade()
+	f.request("app.restart.web", "").mustSucceed(t)
+	old.waitServing("v2")
+}
+
 func TestReleased_RolloutContinuesAfterUpgrade(t *testing.T) {
 	f := startReleasedFleet(t)
 	f.startRollout("v2", f.plainAgent("v2"), `"steps":["1","100%"],"healthy_for":"2s"`)

@@ -73,10 +73,10 @@ func TestServiceDescribesItself(t *testing.T) {
 			t.Errorf("one replica has the ids %v", slices.Collect(maps.Keys(ids)))
 		}
 		ops := endpoints(t, nc)
-		if got, want := slices.Sorted(maps.Keys(ops)), []string{"accept", "apply", "create", "fleet", "history", "label", "list", "prune", "remove", "schema", "set", "status", "undo", "view"}; !slices.Equal(got, want) {
+		if got, want := slices.Sorted(maps.Keys(ops)), []string{"accept", "apply", "create", "fleet", "history", "label", "list", "logs", "prune", "remove", "restart", "schema", "search", "set", "status", "undo", "view"}; !slices.Equal(got, want) {
 			t.Errorf("endpoints %v, want %v", got, want)
 		}
-		changing := map[string]string{"accept": "true", "set": "true", "create": "true", "apply": "true", "label": "true", "prune": "true", "remove": "true", "undo": "true"}
+		changing := map[string]string{"accept": "true", "set": "true", "create": "true", "apply": "true", "label": "true", "prune": "true", "remove": "true", "restart": "true", "undo": "true"}
 		schemas := schemasOf(t, nc)
 		for name, e := range ops {
 			if !microName.MatchString(name) {

@@ -119,7 +119,7 @@ func (h *webHive) apps() map[int]string {
 	apps := map[int]string{}
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, proc := range all {
-		if exe, _ := os.Readlink(proc + "/exe"); exe != h.fleet.app {
+		if exe, _ := os.Readlink(proc + "/exe"); exe != h.fleet.app && !strings.HasPrefix(exe, h.store+"/") {
 			continue
 		}
 		if dir, _ := os.Readlink(proc + "/cwd"); strings.HasPrefix(dir, h.store+"/") {
