@@ -82,7 +82,22 @@ type Observed struct {
 	Restarts int `json:"restarts"`
 	// Since is when the agent entered its reported state, or nil if that is unknown.
 	Since *time.Time `json:"since" jsonschema:"nullable"`
+
+	// Crashes counts the unplanned exits, and the restarts for failed health checks, within the last
+	// [CrashWindow]. A new config starts the count again.
+	Crashes int `json:"crashes,omitzero"`
+	// LastExit describes the latest of them, with its time, however long ago it was.
+	LastExit string `json:"last_exit,omitzero"`
+	// Notice describes an event that may have cost the agent data, such as a forced kill or a
+	// directory that was found empty. It does not put the agent out of sync.
+	Notice string `json:"notice,omitzero"`
 }
+
+// An agent that crashes CrashLimit times within CrashWindow needs attention, even while it is in sync.
+const (
+	CrashLimit  = 3
+	CrashWindow = 10 * time.Minute
+)
 
 // StateUnknown is the reported state of an agent whose hive has not reported it or cannot determine
 // its state, for example while a change is in progress. It cannot be declared.
