@@ -86,12 +86,15 @@ func (u InUse) addApp(r wire.Revision) error {
 		Config wire.Config `json:"config"`
 	}
 	var app struct {
-		Candidate version `json:"candidate"`
-		Good      version `json:"good"`
-		Previous  version `json:"previous"`
+		Candidate version   `json:"candidate"`
+		Good      version   `json:"good"`
+		Previous  version   `json:"previous"`
+		Earlier   []version `json:"earlier"` // further targets for a rollback
 	}
 	err := json.Unmarshal(r.Value, &app)
-	u.add(slices.Concat(Keys(app.Candidate.Config), Keys(app.Good.Config), Keys(app.Previous.Config)), "a version of app "+r.Key)
+	for _, v := range append(app.Earlier, app.Candidate, app.Good, app.Previous) {
+		u.add(Keys(v.Config), "a version of app "+r.Key)
+	}
 	return err
 }
 
