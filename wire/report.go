@@ -52,6 +52,7 @@ const (
 	FeatureHiveAddress  = "hive-address"  // service.address without a host, as in ":8080"
 	FeatureScalars      = "scalars"       // numbers and booleans in "command" and "env"
 	FeatureServiceDrain = "service.drain" // the delay between deregistering an agent and stopping it
+	FeatureStop         = "stop"          // the field "stop"
 	FeatureRunner       = "runner"        // the hive has --run, so it also fetches files and secrets
 )
 

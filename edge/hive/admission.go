@@ -57,6 +57,9 @@ func equalConfigs(a, b string) bool { return agentconfig.Equal(wire.Config(a), w
 // a.config, or as the config that was last applied to the agent (appliedConfig), the existing text
 // is reused, so that a reformatted config does not count as a change.
 func (p *plan) acceptConfig(a *agent, config string) {
+	if !equalConfigs(config, a.config) {
+		a.incidents.forgetCrashes()
+	}
 	switch {
 	case equalConfigs(config, a.config):
 	case equalConfigs(config, a.appliedConfig):
@@ -66,6 +69,7 @@ func (p *plan) acceptConfig(a *agent, config string) {
 	}
 	if a.unidentified = false; p.runsConfigs {
 		a.spec, _ = parseConfig(a.config) // admit reports the error
+		a.stopTimeout = max(a.stopTimeout, a.spec.Stop.Timeout)
 	}
 }
 

@@ -25,6 +25,9 @@ func (p *plan) startChanges(now time.Time) []action {
 		}
 		p.trackOfflineStart(a)
 		p.stopChecks(a)
+		if a.state == wire.Destroyed { // a new agent of the same name
+			a.incidents = incidents{}
+		}
 		if a.state = wire.StateUnknown; a.dataRevision == 0 { // the host has no data for the agent yet
 			p.settle(a, false) // false: the data about to be created is not a predecessor's
 		}
@@ -77,10 +80,8 @@ func (a *agent) matches(goal, state wire.State, config string) bool {
 // because its change has become slow.
 func (p *plan) freeSlots(now time.Time) (n int, nextFree time.Time) {
 	n, slotTime := maxConcurrentChanges, slowChange
-	// With the runner, a change that takes more than a second is only waiting for a process to
-	// exit. That must not delay the restart of an agent that crashed.
-	if p.hasRunner {
-		slotTime = time.Second
+	if p.hasRunner { // a slow stop must not delay the restart of an agent that crashed
+		slotTime = quickRunnerChange
 	}
 	for _, a := range p.changing {
 		if end := a.change.startedAt.Add(slotTime); now.Before(end) {
@@ -95,12 +96,16 @@ func (p *plan) freeSlots(now time.Time) (n int, nextFree time.Time) {
 // every event, because it also starts that grace period.
 func (p *plan) cancelStaleChanges(now time.Time) []action {
 	var actions []action
+	grace := staleChangeGrace
+	if p.hasRunner { // a slow stop must not end with the start of a config that has been withdrawn
+		grace = quickRunnerChange
+	}
 	for _, a := range p.changing {
 		switch c := a.change; {
-		case a.goal() == "" || a.matches(a.goal(), c.state, c.config):
+		case a.goal() == "" || a.matches(a.goal(), c.state, c.config) && !a.fetchDue(now): // a download waits for the change
 			c.cancelAt = time.Time{}
 		case c.cancelAt.IsZero():
-			c.cancelAt = now.Add(staleChangeGrace)
+			c.cancelAt = now.Add(grace)
 		case !c.cancelled && !now.Before(c.cancelAt):
 			c.cancelled = true
 			actions = append(actions, action{a.name, c.state})
@@ -148,16 +153,17 @@ func earliest(a, b time.Time) time.Time {
 func (p *plan) finishChange(finished action, problem string, now time.Time) (needsReport bool) {
 	a := p.agents[finished.agent]
 	wasReported, before, matchesGoal := p.isReported(a), a.report(now), a.matches(a.goal(), finished.state, a.change.config)
+	interrupted := p.hasRunner && a.change.cancelled && problem != ""
 	a.appliedConfig, a.change = a.change.config, nil
 	p.changing = slices.DeleteFunc(p.changing, func(b *agent) bool { return b == a })
 	switch {
-	case !matchesGoal: // the result is irrelevant to the new goal's errors and backoff
+	case !matchesGoal, interrupted: // the result is irrelevant to the new goal's errors and backoff
 	case problem == "":
 		a.changeError, a.failures, a.retryAt = "", 0, time.Time{}
 		if a.restarting {
 			a.restarts++
 		}
-		a.restarting, a.unhealthy = false, false
+		a.restarting, a.unhealthy, a.stopTimeout = false, false, a.spec.Stop.Timeout
 	default:
 		if a.changeError = problem; a.destroyFirst {
 			a.changeError = "the previous agent with this name has not been destroyed yet: " + problem
@@ -169,6 +175,7 @@ func (p *plan) finishChange(finished action, problem string, now time.Time) (nee
 		a.state = wire.StateUnknown
 	}
 	if a.state == wire.Destroyed {
+		a.incidents.HasRun = false
 		p.dataDestroyed(a)
 	}
 	p.resolveOfflineStart(a)

@@ -1,6 +1,7 @@
 package hive
 
 import (
+	"reflect"
 	"time"
 
 	"muster/internal/agentconfig"
@@ -25,6 +26,8 @@ type checkpoint struct {
 	// DrainMS milliseconds for clients to leave.
 	Service string `json:"service,omitzero"`
 	DrainMS int64  `json:"drain_ms,omitzero"`
+
+	Incidents incidents `json:"incidents,omitzero"`
 }
 
 // checkpoints returns the state to save, by agent. p is the hive's state machine.
@@ -37,8 +40,8 @@ func (p *plan) checkpoints() map[string]checkpoint {
 		} else if a.goal() == wire.Up { // about to be registered, if its config names a service
 			service = a.spec.Service
 		}
-		c := checkpoint{a.dataRevision, a.settled, a.config, service.Name, service.Drain.Milliseconds()}
-		if c != (checkpoint{}) && a.state != wire.Destroyed {
+		c := checkpoint{a.dataRevision, a.settled, a.config, service.Name, service.Drain.Milliseconds(), a.incidents}
+		if !reflect.ValueOf(c).IsZero() && a.state != wire.Destroyed {
 			all[a.name] = c
 		}
 	}
@@ -49,6 +52,7 @@ func (p *plan) checkpoints() map[string]checkpoint {
 func (p *plan) restore(saved savedState) {
 	p.restoreOffline(saved.StartedOffline)
 	p.lastRecord, p.lastRevision = saved.Record, saved.Revision
+	p.storeIsNew = saved.Revision == 0 && len(saved.Agents) == 0
 	if saved.Agents == nil {
 		saved.Agents = deriveCheckpoints(saved)
 	}
@@ -62,6 +66,7 @@ func (p *plan) restore(saved savedState) {
 		if p.runsConfigs && a.spec.Command == nil { // the config is not runnable
 			a.config = "" // deriveCheckpoints copies configs without checking them
 		}
+		a.incidents = c.Incidents
 	}
 }
 

@@ -217,6 +217,7 @@ func (p *plan) evaluateCheck(a *agent, result error, now time.Time) (reapply boo
 	// If the state and config are already as desired, applying them again is a restart.
 	if a.matches(a.goal(), a.state, a.appliedConfig) {
 		a.restarting, a.unhealthy, a.recoveries = true, true, a.recoveries+1
+		p.recordCrash(a, a.checkError, now)
 	}
 	a.state, a.adoptedStart = wire.StateUnknown, time.Time{}
 	p.stopChecks(a)

@@ -104,6 +104,9 @@ func (h *Hive) shutdown() {
 		}
 	}
 	h.tasks.Wait()
+	if h.collectNotices(); h.store != nil && (h.plan.saveNow || h.plan.saveSoon) {
+		h.save()
+	}
 }
 
 // watchBuckets loads the previous hive process's last report, and then watches the declaration.
@@ -113,6 +116,7 @@ func (h *Hive) watchBuckets(ctx context.Context) {
 	last, permitted := h.readLastReport(ctx)
 	h.post(ctx, func() {
 		h.plan.loadLastReport(last)
+		h.plan.expectData(last)
 		h.reports.readable = permitted
 		// Delay the first report briefly, so that the declaration can arrive first. A report
 		// written without the declaration would say less than the previous process's report, which
@@ -182,6 +186,7 @@ func (h *Hive) startOffline() {
 func (h *Hive) tick() {
 	now := h.now()
 	h.plan.updateAllStatuses(now)
+	h.collectNotices()
 	if h.plan.saveSoon {
 		h.plan.saveSoon, h.plan.saveNow = false, true
 	}
@@ -218,24 +223,20 @@ func (h *Hive) adoptAgents(ctx context.Context) {
 func (h *Hive) reconcile(ctx context.Context, now time.Time) time.Time {
 	p := h.plan
 	for _, a := range p.cancelStaleChanges(now) {
-		h.Log.Warn("cancelling a running command because the desired state has changed", "agent", a.agent, "state", a.state)
+		h.Log.Warn("cancelling a change because the desired state has changed", "agent", a.agent, "state", a.state)
 		h.cancelChange[a.agent]()
 	}
 	h.prune()
 	h.verifyReplacements(ctx) // looks in the declaration's history for agents that were destroyed and recreated
 	fetchAt := h.runFetches(ctx, now)
 	started := p.startChanges(now)
-	if s := h.store; s != nil && (s.dirty || p.saveNow) {
-		// Copy the plan's state to the store. save returns true if saving has begun to fail or has
-		// recovered, which the report must show.
-		if s.StartedOffline, s.Agents, p.saveNow = p.startedOffline, p.checkpoints(), false; s.save() {
-			p.scheduleReport(now)
-		}
+	if h.store != nil && (h.store.dirty || p.saveNow) {
+		h.save()
 	}
 	for _, act := range started {
 		h.Log.Info("changing agent", "agent", act.agent, "state", act.state)
 		a := p.agents[act.agent]
-		order, env := runner.Order{Agent: a.name, State: act.state, Config: a.change.config, Revision: a.dataRevision, Unwell: a.unhealthy}, h.hookEnv(a)
+		order, env := runner.Order{Agent: a.name, State: act.state, Config: a.change.config, Revision: a.dataRevision, Unwell: a.unhealthy, HasRun: a.incidents.HasRun}, h.hookEnv(a)
 		mayFetch := a.fetching == "" && !a.awaitsAssets
 		h.runChange(ctx, act, func(ctx context.Context) string {
 			if h.runner != nil {
@@ -247,6 +248,15 @@ func (h *Hive) reconcile(ctx context.Context, now time.Time) time.Time {
 	return earliest(p.nextWakeup(now), fetchAt)
 }
 
+// save writes the plan's state to the store. If saving begins to fail or recovers, it schedules a
+// report.
+func (h *Hive) save() {
+	h.store.StartedOffline, h.store.Agents, h.plan.saveNow = h.plan.startedOffline, h.plan.checkpoints(), false
+	if h.store.save() {
+		h.plan.scheduleReport(h.now())
+	}
+}
+
 // runChange runs work in a goroutine and passes its result (an error text, or "") to the plan.
 func (h *Hive) runChange(ctx context.Context, a action, work func(context.Context) (problem string)) {
 	workCtx, stop := context.WithCancel(ctx)
@@ -256,12 +266,13 @@ func (h *Hive) runChange(ctx context.Context, a action, work func(context.Contex
 		problem := work(workCtx)
 		h.post(ctx, func() {
 			delete(h.cancelChange, a.agent)
-			if problem != "" {
+			if problem != "" && (h.runner == nil || !h.plan.agents[a.agent].change.cancelled) {
 				h.Log.Warn("change failed; will retry", "agent", a.agent, "state", a.state, "cause", problem)
 			}
 			if h.runner != nil {
 				// Runs is true if the agent has a process, and Looks if health checks apply to it.
 				h.plan.setProcessInfo(a.agent, h.runner.Runs(a.agent), h.runner.Looks(a.agent))
+				h.collectNotices()
 				defer h.handleExit(a.agent)
 			}
 			if h.plan.finishChange(a, problem, h.now()) {
@@ -280,6 +291,16 @@ func (h *Hive) handleExit(name string) {
 	if end := h.runner.Ended(name); end != nil {
 		h.Log.Warn("agent exited", "agent", name, "cause", end.Why)
 		h.plan.processExited(name, end.Why, end.Ran, h.now()) // Ran is how long the process ran
+	}
+}
+
+// collectNotices passes the runner's notices to the plan.
+func (h *Hive) collectNotices() {
+	if h.runner == nil {
+		return
+	}
+	for _, n := range h.runner.TakeNotices() {
+		h.plan.recordNotice(n.Agent, n.Text, h.now())
 	}
 }
 

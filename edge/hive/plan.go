@@ -32,7 +32,12 @@ const (
 const (
 	// staleChangeGrace is how long a change may continue after the agent's goal has changed.
 	staleChangeGrace = 30 * time.Second
-	// longChange is how long a change may run before the hive's status report shows it as an error.
+	// quickRunnerChange is the time after which a change by the runner is only waiting, usually for a
+	// process to exit. It replaces slowChange and staleChangeGrace, because the runner can interrupt
+	// such a change without harm: the next one continues the stop, with the same deadline.
+	quickRunnerChange = time.Second
+	// longChange is how long a change may run, beyond the agent's stop.timeout, before the hive's
+	// status report shows it as an error.
 	longChange = time.Minute
 )
 
@@ -59,6 +64,7 @@ type plan struct {
 	hasRunner       bool  // the runner applies changes
 	hasCheckCommand bool  // the operator's --check command health-checks every agent
 	runsConfigs     bool  // the runner executes agents' configs, including their service registrations
+	storeIsNew      bool  // the store held no declaration when this process started
 	cannotRun       error // why the hive cannot execute the commands in configs; nil if it can
 	// check "replaces" (see agent) against the declaration's history before destroying data; see
 	// [plan.verify]
@@ -85,22 +91,24 @@ type agent struct {
 	// state is the last state that was applied successfully. It is unknown during a change, and
 	// after a restart of the hive, which therefore applies every desired state once more.
 	state         wire.State
-	appliedConfig string    // the config of the last finished change
-	admission               // the declared config (desiredConfig) and the last one accepted as runnable (config)
-	staging                 // the download of the declared config's files and secrets
-	lineage                 // whether the data on the host is this agent's or a predecessor's
-	health                  // health checks
-	status                  // values for the hive's status report
-	backend                 // registration in service discovery
-	hadGoal       bool      // the agent has had a goal since this hive process started
-	running       bool      // the runner has a process for the agent
-	exits         int       // unexpected exits since a process last ran for stableUptime
-	lastExit      string    // describes the last unexpected exit, until a health check passes
-	restarting    bool      // the next successful change counts as a restart
-	changeError   string    // why the last change failed, or why none can start
-	failures      int       // consecutive failed changes
-	retryAt       time.Time // earliest time for the next change; zero for no delay
-	change        *change   // the change in progress, or nil
+	appliedConfig string        // the config of the last finished change
+	admission                   // the declared config (desiredConfig) and the last one accepted as runnable (config)
+	staging                     // the download of the declared config's files and secrets
+	lineage                     // whether the data on the host is this agent's or a predecessor's
+	health                      // health checks
+	status                      // values for the hive's status report
+	backend                     // registration in service discovery
+	incidents     incidents     // crashes and notices
+	stopTimeout   time.Duration // the longest stop.timeout of the configs that the process may have
+	hadGoal       bool          // the agent has had a goal since this hive process started
+	running       bool          // the runner has a process for the agent
+	exits         int           // unexpected exits since a process last ran for stableUptime
+	lastExit      string        // describes the last unexpected exit, until a health check passes
+	restarting    bool          // the next successful change counts as a restart
+	changeError   string        // why the last change failed, or why none can start
+	failures      int           // consecutive failed changes
+	retryAt       time.Time     // earliest time for the next change; zero for no delay
+	change        *change       // the change in progress, or nil
 }
 
 // change is an attempt, still in progress, to apply a state and config to an agent.
@@ -200,6 +208,7 @@ func (p *plan) resetForNewGoal(a *agent) {
 	if a.hadGoal || a.goal() != wire.Up {
 		// recoveries counts the restarts that failed health checks caused.
 		a.exits, a.lastExit, a.restarting, a.unhealthy, a.recoveries = 0, "", false, false, 0
+		a.incidents.forgetCrashes()
 	}
 	if a.hadGoal {
 		a.restarts, a.previous = 0, nil // previous: the entry in the previous hive process's report
@@ -214,6 +223,7 @@ func (p *plan) resetForNewGoal(a *agent) {
 func (p *plan) adopt(name string, revision uint64, startedAt time.Time) {
 	a := p.agent(name)
 	a.dataRevision, a.revisionOnDisk, a.running, a.adoptedStart = max(a.dataRevision, revision), a.revisionOnDisk || revision != 0, !startedAt.IsZero(), startedAt
+	a.incidents.HasRun = a.incidents.HasRun || a.running
 	a.unidentified = p.runsConfigs && a.running && a.spec.Command == nil // the process's config is unknown
 }
 
@@ -222,6 +232,9 @@ func (p *plan) adopt(name string, revision uint64, startedAt time.Time) {
 func (p *plan) setProcessInfo(name string, running, checked bool) {
 	a := p.agents[name]
 	a.running, a.checked, a.revisionOnDisk = running, checked, a.revisionOnDisk || running
+	if running && !a.incidents.HasRun {
+		a.incidents.HasRun, p.saveSoon = true, true
+	}
 }
 
 // processExited records the unexpected exit of an agent's process. It schedules a restart with
@@ -236,6 +249,7 @@ func (p *plan) processExited(name, reason string, uptime time.Duration, now time
 	if !a.hadGoal || a.goal() == wire.Up && a.matches(wire.Up, a.state, a.appliedConfig) {
 		a.lastExit, a.restarting, a.retryAt = reason, true, now.Add(backoff.After(a.exits, minRetryDelay, maxRetryDelay))
 		a.exits++
+		p.recordCrash(a, reason, now)
 	}
 	if a.state == wire.Up {
 		a.state, a.checkError = wire.StateUnknown, ""

@@ -50,6 +50,11 @@ func (p *plan) dueFetches(now time.Time) (start, cancel []*agent, next time.Time
 	return start, cancel, next
 }
 
+// fetchDue reports whether the declared config should be staged now.
+func (a *agent) fetchDue(now time.Time) bool {
+	return a.awaitsAssets && a.fetching == "" && !now.Before(a.fetchAt)
+}
+
 // finishFetch records the outcome of staging a.fetching. problem is "" on success.
 func (p *plan) finishFetch(a *agent, problem string, now time.Time) {
 	config := a.fetching

@@ -107,7 +107,7 @@ func (p *plan) report(now time.Time) wire.Report {
 		reported := p.isReported(a)
 		if reported {
 			entry := a.report(now)
-			entry.Observed = a.observed()
+			entry.Observed = a.observed(now)
 			r.Agents[a.name] = entry
 		}
 		if a.dataRevision != 0 && (!reported || a.dataRevision != p.revision) {
@@ -144,10 +144,13 @@ func (a *agent) report(now time.Time) wire.ReportAgent {
 }
 
 // warningText explains a drain in progress (the wait between deregistering the agent and stopping
-// it) or a download, or else returns the warning about a probable mistake in the agent's config.
+// it), a stop or a download, or else returns the warning about a probable mistake in the config.
 func (a *agent) warningText() string {
 	if a.draining && !a.keepsProcess() {
 		return fmt.Sprintf("deregistered; draining for %v before the stop", a.service.Drain)
+	}
+	if a.change != nil && a.change.state != wire.Paused && a.running && a.stopTimeout > 0 && (a.unhealthy || !a.keepsProcess()) {
+		return fmt.Sprintf("waiting up to %v for the process to exit", a.stopTimeout)
 	}
 	if a.awaitsAssets && a.fetchError == "" {
 		return "fetching the files and secrets of the new config"
@@ -155,9 +158,10 @@ func (a *agent) warningText() string {
 	return a.warning
 }
 
-// observed returns the agent's restart count and timestamps.
-func (a *agent) observed() *wire.Observed {
+// observed returns the agent's restart count, timestamps and incidents.
+func (a *agent) observed(now time.Time) *wire.Observed {
 	o := &wire.Observed{Restarts: a.restarts, Since: timestamp(a.since)}
+	a.incidents.describe(o, now)
 	switch {
 	case !a.checked: // no health checks apply
 	case a.reportedState == wire.StateUnknown:
@@ -184,7 +188,7 @@ func (a *agent) errorText(now time.Time) string {
 	if text == "" && a.reportedState == wire.StateUnknown {
 		text = joinProblems(a.lastExit, a.checkError)
 	}
-	if a.change == nil || now.Sub(a.change.startedAt) < longChange {
+	if a.change == nil || now.Sub(a.change.startedAt) < longChange+a.stopTimeout {
 		// the last two say why the agent is not registered in service discovery
 		return cmp.Or(text, a.leaseRejected, a.leasePending)
 	}

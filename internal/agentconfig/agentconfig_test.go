@@ -11,10 +11,10 @@ import (
 	"muster/wire"
 )
 
-const full = `{"command":["sleep",900],"env":{"V":1.10,"ON":true},"dir":"/srv","owner":"me",
+const full = `{"command":["sleep",900],"env":{"V":1.10,"ON":true},"dir":"/srv","owner":"me","stop":{"signal":"int","timeout":"1m"},
 	"check":{"http":"http://:80/","timeout":"2s","strict":true},"service":{"name":"web","address":":80","drain":0}}`
 
-var featuresOfFull = []string{wire.FeatureCheckStrict, wire.FeatureCheckTimeout, wire.FeatureHiveAddress, wire.FeatureScalars, wire.FeatureServiceDrain}
+var featuresOfFull = []string{wire.FeatureCheckStrict, wire.FeatureCheckTimeout, wire.FeatureHiveAddress, wire.FeatureScalars, wire.FeatureServiceDrain, wire.FeatureStop}
 
 func TestParse(t *testing.T) {
 	got, err := Parse(full)
@@ -22,6 +22,7 @@ func TestParse(t *testing.T) {
 		Command: []string{"sleep", "900"}, Env: map[string]string{"V": "1.10", "ON": "true"}, Dir: "/srv",
 		Check:   Check{HTTP: "http://:80/", Timeout: 2 * time.Second, Strict: true},
 		Service: Service{Name: "web", Address: ":80"}, Unknown: []string{"owner"}, Features: featuresOfFull,
+		Stop: Stop{Signal: "SIGINT", Timeout: time.Minute},
 	}
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Errorf("error %v, diff:\n%s", err, diff)
@@ -36,6 +37,11 @@ func TestErrorsAndWarningsNameTheField(t *testing.T) {
 		`{"commnad":["hunter2"]}`:                                   `did you mean "command"`,
 		`{"check":{},"CMD":["hunter2"]}`:                            `did you mean "command"`,
 		`{"env":{"V":"hunter2"}}`:                                   `config.env is set, but "command" is missing`,
+		`{"stop":{"unit":"x"},"step":1}`:                            "",
+		`{"command":["x"],"stop":"hunter2"}`:                        `"stop" is ignored`,
+		`{"command":["x"],"stop":{"timout":"1m"}}`:                  "config.stop must",
+		`{"command":["x"],"stop":{"timeout":30}}`:                   "config.stop.timeout",
+		`{"command":["x"],"stop":{"signal":"SIGSTOP"}}`:             "config.stop.signal",
 		`{"command":null}`:                                          "config.command",
 		`{"command":[]}`:                                            "config.command",
 		`{"command":"hunter2"}`:                                     "config.command",

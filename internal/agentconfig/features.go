@@ -15,7 +15,7 @@ import (
 func Features() []string {
 	return []string{
 		wire.FeatureCheckStrict, wire.FeatureCheckTimeout, wire.FeatureFiles, wire.FeatureHiveAddress,
-		wire.FeatureScalars, wire.FeatureSecrets, wire.FeatureServiceDrain,
+		wire.FeatureScalars, wire.FeatureSecrets, wire.FeatureServiceDrain, wire.FeatureStop,
 	}
 }
 

@@ -30,6 +30,7 @@ type Spec struct {
 	Dir     string // absolute working directory; "" for the default
 	Check   Check
 	Service Service
+	Stop    Stop
 
 	Files      []File               // sorted by path
 	EnvSecrets map[string]SecretRef // the variables whose values are secrets; they are not in Env
@@ -53,7 +54,7 @@ type Check struct {
 type Service struct {
 	Name    string
 	Address string        // "host:port", or ":port" to use the hive's address
-	Drain   time.Duration // delay between deregistering the agent and sending it SIGTERM
+	Drain   time.Duration // delay between deregistering the agent and signalling it
 }
 
 const (
@@ -81,8 +82,13 @@ var runnerFields = []struct {
 	parse func(*Spec, jsontext.Value) error
 }{
 	{"command", (*Spec).parseCommand}, {"env", (*Spec).parseEnv}, {"dir", (*Spec).parseDir},
-	{filesField, (*Spec).parseFiles}, {"check", (*Spec).parseCheck}, {"service", (*Spec).parseService},
+	{filesField, (*Spec).parseFiles}, {"check", (*Spec).parseCheck}, {stopField, (*Spec).parseStop},
+	{"service", (*Spec).parseService},
 }
+
+// addedLater reports whether configs may predate a runner field, and so use its name for something
+// else. Such a field counts only if it is an object, in a config that has a command.
+func addedLater(field string) bool { return field == filesField || field == stopField }
 
 // Parse extracts the runner's fields from a config. A config without a command starts no process.
 // Such a config is an error only if it seems meant to have a command: "command" is null, or the
@@ -97,8 +103,7 @@ func Parse(c wire.Config) (Spec, error) {
 	delete(fields, AppField)
 	delete(fields, RestartField)
 	for _, f := range runnerFields {
-		// Configs that predate the field may use its name for something else.
-		if f.name == filesField && fields[f.name].Kind() != '{' && fields[f.name].Kind() != 'n' {
+		if addedLater(f.name) && fields[f.name].Kind() != '{' && fields[f.name].Kind() != 'n' {
 			continue
 		}
 		if value, ok := fields[f.name]; ok && value.Kind() != 'n' { // 'n' is JSON null

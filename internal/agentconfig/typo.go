@@ -13,6 +13,7 @@ import (
 var synonyms = map[string]string{
 	"cmd": "command", "args": "command", "argv": "command", "exec": "command", "entrypoint": "command",
 	"environment": "env", "cwd": "dir", "workdir": "dir", "healthcheck": "check", "health_check": "check",
+	"stop_signal": stopField, "stop_timeout": stopField, "stop_grace_period": stopField, "kill_timeout": stopField,
 }
 
 // suggestField returns the runner field that name matches or was probably meant to be, or "" if
@@ -48,7 +49,7 @@ func checkMissingCommand(fields []string) (err error) {
 			return &Error{name, "must be an array of strings, not null"}
 		case field == "command":
 			return &Error{name, `is not a known field; did you mean "command"?`}
-		case field != "" && field != filesField && err == nil:
+		case field != "" && !addedLater(field) && err == nil:
 			err = &Error{name, `is set, but "command" is missing`}
 		}
 	}
@@ -67,8 +68,8 @@ func (s Spec) Warning() string {
 		more = fmt.Sprintf(" and %d more", len(s.Unknown)-1)
 	}
 	name := s.Suspect()
-	if name == filesField {
-		return `config field "files" is ignored, because it is not an object` + more
+	if addedLater(name) {
+		return fmt.Sprintf("config field %q is ignored, because it is not an object%s", name, more)
 	} else if field := suggestField(name); field != "" {
 		return fmt.Sprintf("unknown config field %.64q (did you mean %q?)%s", name, field, more)
 	}

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"muster/edge/internal/process"
@@ -24,6 +23,7 @@ type Order struct {
 	Config   string // the agent's JSON config; "" for none
 	Revision uint64 // revision of the host's desired state; saved for a restarted hive (Found.Revision)
 	Unwell   bool   // health checks failed: restart the process, unless it is frozen, in which case only resume it
+	HasRun   bool   // the agent has run on this hive before, so a missing directory causes a [Notice]
 }
 
 // Bring reconciles an agent with the desired state: it starts, pauses, resumes, restarts, stops or
@@ -33,6 +33,9 @@ type Order struct {
 func (r *Runner) Bring(ctx context.Context, o Order) error {
 	if !wire.ValidName(o.Agent) { // the name becomes part of file paths
 		return errInvalidName
+	}
+	if current := r.find(o.Agent).current.Load(); current != nil && current.exited.Load() {
+		current.cancelCleanup() // it may hold the lock for the whole stop timeout; this call takes over
 	}
 	a := r.lock(o.Agent)
 	defer a.opMu.Unlock()
@@ -56,6 +59,7 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 			}
 		}
 	}
+	r.extendStop(a, p.Stop.Timeout)
 	if err := r.stop(ctx, a); err != nil {
 		return err
 	}
@@ -64,7 +68,7 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 	case o.State == wire.Destroyed:
 		return r.destroy(a)
 	case o.State == wire.Up && p.Command != nil:
-		if err := r.start(a, p, o.Revision); err != nil {
+		if err := r.start(a, p, o); err != nil {
 			return fmt.Errorf("cannot start: %w", err)
 		}
 	}
@@ -100,9 +104,14 @@ func (r *Runner) dirAndEnv(name string, p program) (dir string, env []string, er
 // start starts a new run of the agent. spawn creates the process, but lets it execute the program
 // only after the callback has written the state file, so that a later hive process can find every
 // running agent.
-func (r *Runner) start(a *agent, p program, revision uint64) error {
+func (r *Runner) start(a *agent, p program, o Order) error {
+	_, err := os.Lstat(r.workDir(a.name))
+	lost := o.HasRun && errors.Is(err, fs.ErrNotExist)
 	if err := os.MkdirAll(r.workDir(a.name), 0o700); err != nil {
 		return err
+	}
+	if lost {
+		r.notify(a.name, "its directory is new and empty, although this hive has run it before; if the host was reinstalled, restore the agent's data")
 	}
 	dir, env, err := r.dirAndEnv(a.name, p)
 	if err == nil {
@@ -129,7 +138,8 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 		if p.isDemo {
 			spec.Program = selfExe
 		}
-		a.saved = savedState{Revision: revision, BootID: r.bootID, Leader: leader, TextHash: p.textHash, Hash: p.hash, Began: time.Now(), LogOffset: logOffset}
+		a.saved = savedState{Revision: o.Revision, BootID: r.bootID, Leader: leader, TextHash: p.textHash, Hash: p.hash, Began: time.Now(), LogOffset: logOffset}
+		a.saved.StopSignal, a.saved.StopTimeoutMS = p.Stop.Signal, p.Stop.Timeout.Milliseconds()
 		return spec, a.saved.write(r.stateFile(a.name))
 	})
 	if err != nil {
@@ -149,6 +159,8 @@ func (r *Runner) supervise(a *agent, current *run) {
 	a.output.attach(current.Leader) // hold the log open, in case it is deleted or renamed
 	// The hash identifies the run's config. A state file from an older release has only TextHash.
 	a.hash.Store(new(cmp.Or(a.saved.Hash, a.saved.TextHash)))
+	cleanup, cancel := context.WithCancel(context.Background())
+	current.cancelCleanup = cancel
 	a.current.Store(current)
 	r.rotateOnce.Do(func() { r.goBackground(r.rotateLogs) })
 	r.goBackground(func(ctx context.Context) {
@@ -163,64 +175,15 @@ func (r *Runner) supervise(a *agent, current *run) {
 		current.exited.Store(true)
 		a.exit.Store(&End{Why: reason, Ran: time.Since(current.startedAt)})
 		close(current.exitHandled)
-		r.goBackground(func(ctx context.Context) { r.stopIfCurrent(ctx, a, current) })
+		r.goBackground(func(ctx context.Context) {
+			defer context.AfterFunc(ctx, cancel)()
+			r.stopIfCurrent(cleanup, a, current)
+		})
 		select {
 		case r.exits <- a.name:
 		case <-ctx.Done():
 		}
 	})
-}
-
-// stopIfCurrent stops a run, unless it has already been stopped or replaced.
-func (r *Runner) stopIfCurrent(ctx context.Context, a *agent, current *run) {
-	a.opMu.Lock()
-	defer a.opMu.Unlock()
-	if a.current.Load() != current {
-		return
-	}
-	if err := r.stop(ctx, a); err != nil && ctx.Err() == nil {
-		r.Log.Warn("cannot stop the agent's remaining processes", "agent", a.name, "cause", err)
-	}
-	r.prune(a) // free the agent's entry if Forget was called for it
-}
-
-// stop sends SIGTERM to the agent's processes, and SIGKILL after the grace period. Once the state
-// file records that SIGTERM was sent, an interrupted stop resumes with the original deadline and
-// without a second SIGTERM. The caller holds a.opMu.
-func (r *Runner) stop(ctx context.Context, a *agent) error {
-	current := a.current.Load()
-	if current == nil {
-		return nil
-	}
-	current.stopping.Store(true)
-	// A saved deadline beyond a full grace period means that the clock was set back.
-	if killAt := time.Now().Add(r.grace); !a.saved.TermSent || a.saved.KillAt.After(killAt) {
-		a.saved.KillAt = killAt
-		r.saveState(a, a.saved.Revision)
-	}
-	if !a.saved.TermSent {
-		if _, err := current.Resume(syscall.SIGTERM); err != nil { // SIGTERM, then SIGCONT in case the agent is paused
-			return err
-		}
-		a.saved.TermSent = true
-		r.saveState(a, a.saved.Revision)
-	}
-	if err := current.WaitOrKill(ctx, a.saved.KillAt); err != nil {
-		return err
-	}
-	select {
-	case <-current.exitHandled:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	current.Cgroup.Remove()
-	a.recordFailure(current)
-	a.output.rotate()
-	a.output.detach()
-	a.saved = savedState{Revision: a.saved.Revision}
-	r.saveState(a, a.saved.Revision)
-	a.current.Store(nil)
-	return nil
 }
 
 // destroy deletes an agent's working directory, logs, cached files and state file. The state file goes last:

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -160,13 +159,12 @@ func fakeProc(t *testing.T) (hide func(bool)) {
 func TestHidden_AgentIsNeitherLostNorDoubled(t *testing.T) {
 	hide := fakeProc(t)
 	for _, adopted := range []bool{false, true} {
-		r, config := newRig(t), script("(trap '' TERM; exec "+worker+") & wait")
+		r, config := newRig(t), script("(trap '' TERM; exec "+worker+") & wait", quickKill)
 		first, child := r.apply(wire.Up, config), r.child()
 		if hide(true); adopted {
 			r.Close()
 			r.open(r.Dir)
 		}
-		r.grace = 50 * time.Millisecond
 		for _, state := range []wire.State{wire.Up, wire.Paused, wire.Up} {
 			if r.apply(state, config) != first || r.checkHealth(state) != "passed" {
 				t.Fatalf("adopted %t: the hidden process is not %s", adopted, state)

@@ -90,16 +90,18 @@ func (r *Runner) Recognize(name, config string) bool {
 	return r.recognize(a, p)
 }
 
-// recognize reports whether the agent's process runs p, and if so updates both hashes in its state
-// file. The caller holds a.opMu.
+// recognize reports whether the agent's process runs p, and if so updates its state file, which
+// may have been rebuilt or written by an older release. The caller holds a.opMu.
 func (r *Runner) recognize(a *agent, p program) bool {
 	if !a.runsProgram(p) {
 		return false
 	}
 	a.hash.Store(&p.hash)
-	if saved := &a.saved; saved.Hash != p.hash || saved.TextHash != p.textHash {
-		saved.Hash, saved.TextHash = p.hash, p.textHash
-		r.saveState(a, saved.Revision)
+	before := a.saved
+	a.saved.Hash, a.saved.TextHash = p.hash, p.textHash
+	a.saved.StopSignal, a.saved.StopTimeoutMS = p.Stop.Signal, p.Stop.Timeout.Milliseconds()
+	if a.saved != before {
+		r.saveState(a, a.saved.Revision)
 	}
 	return true
 }

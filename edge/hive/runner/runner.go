@@ -5,7 +5,7 @@
 //
 // Each agent runs in its own Unix session and does not depend on the hive process. It survives a restart
 // of the hive, and the next hive process adopts it. To make that crash-safe, the runner writes a
-// state file before it starts a program and before it sends SIGTERM. It never signals a process
+// state file before it starts a program and before it stops one. It never signals a process
 // that it cannot prove to be the agent's.
 //
 // An agent includes all descendants of its main process, even those that leave its session; see
@@ -39,9 +39,6 @@ const (
 	stateDir  = "notes"  // state files; see savedState
 )
 
-// stopGrace is how long an agent may take to exit after SIGTERM before it is killed.
-const stopGrace = 10 * time.Second
-
 // maxDemoAgents limits the number of placeholder processes in demo mode, so that a demo with
 // thousands of agents does not start thousands of processes.
 const maxDemoAgents = 64
@@ -60,7 +57,6 @@ type Runner struct {
 	Options
 	owner      string         // identifies this hive and Dir in the environment of agents and checks
 	bootID     string         // the kernel's boot id; pids saved under another id are meaningless
-	grace      time.Duration  // stopGrace, except in tests
 	exits      chan string    // see Ends
 	cgroup     process.Cgroup // the cgroup delegated to the hive, or ""
 	trees      sync.Map       // shared by all agents' process trees, so that each skips the others' sessions when it scans /proc
@@ -73,6 +69,7 @@ type Runner struct {
 	agents     map[string]*agent
 	demoAgents map[string]bool // agents that count towards maxDemoAgents
 	host       string          // the host's address; see SetAddress
+	notices    []Notice        // see TakeNotices
 }
 
 // agent is the runner's state for one agent.
@@ -103,6 +100,8 @@ type run struct {
 	exited      atomic.Bool   // the main process exited unexpectedly
 	failing     atomic.Bool   // the latest health check did not pass
 	exitHandled chan struct{} // closed after the main process has exited and agent.exit is up to date
+
+	cancelCleanup func() // interrupts the stop of the processes that remain after an unexpected exit
 }
 
 // Found describes an agent that [Open] found, left by an earlier hive process.
@@ -129,7 +128,7 @@ func Open(o Options) (r *Runner, found []Found, err error) {
 	if _, usable := process.Self(); err != nil || !usable {
 		return nil, nil, ErrUnsupported
 	}
-	r = &Runner{Options: o, bootID: string(bytes.TrimSpace(boot)), grace: stopGrace, exits: make(chan string), agents: map[string]*agent{}, demoAgents: map[string]bool{}}
+	r = &Runner{Options: o, bootID: string(bytes.TrimSpace(boot)), exits: make(chan string), agents: map[string]*agent{}, demoAgents: map[string]bool{}}
 	if r.Dir, err = filepath.Abs(r.Dir); err == nil {
 		r.Dir, err = filepath.EvalSymlinks(r.Dir)
 	}

@@ -282,7 +282,7 @@ func TestOpen_NeverTouchesAStranger(t *testing.T) {
 
 func TestStop_GoesOnUnderTheNextProcess(t *testing.T) {
 	t.Parallel()
-	r, config := newRig(t), script(`trap 'echo term >>told' TERM; echo >ready; while :; do sleep 0.05; done`)
+	r, config := newRig(t), script(`trap 'echo term >>told' TERM; echo >ready; while :; do sleep 0.05; done`, `"stop":{"timeout":"2s"}`)
 	first := r.apply(wire.Up, config)
 	r.waitForFile("ready")
 	ended, cancel := context.WithCancel(t.Context())
@@ -293,7 +293,6 @@ func TestStop_GoesOnUnderTheNextProcess(t *testing.T) {
 	r.waitForFile("told")
 	r.Close()
 	found := r.open(r.Dir)
-	r.grace = 50 * time.Millisecond
 	if second := r.apply(wire.Up, config); !found[0].Stopping || !first.Gone() || second.Gone() || r.waitForFile("told") != "term" {
 		t.Errorf("found %+v, told %q, first is gone: %t", found, r.waitForFile("told"), first.Gone())
 	}

@@ -33,7 +33,11 @@ type savedState struct {
 	Began     time.Time `json:"began,omitzero"`
 	LogOffset int64     `json:"output,omitzero"`  // where this run's output starts in the log
 	KillAt    time.Time `json:"kill_at,omitzero"` // when to send SIGKILL; set once a stop has begun
-	TermSent  bool      `json:"told,omitzero"`    // SIGTERM was sent; many programs abort on a second one
+	TermSent  bool      `json:"told,omitzero"`    // the stop signal was sent; many programs abort on a second one
+
+	// The field "stop" of the run's config, which the config of a later Order may lack.
+	StopSignal    string `json:"stop_signal,omitzero"`
+	StopTimeoutMS int64  `json:"stop_timeout_ms,omitzero"`
 }
 
 // stateFileSize is the size to which every state file is padded. The file is overwritten in place

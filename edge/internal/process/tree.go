@@ -90,20 +90,22 @@ func (t *Tree) WaitLeader(ctx context.Context) string {
 }
 
 // WaitOrKill waits until all members have exited, and sends SIGKILL to any that remain at killAt.
-// It returns an error if ctx is done, or if members are still alive killTimeout after the first
-// SIGKILL.
-func (t *Tree) WaitOrKill(ctx context.Context, killAt time.Time) error {
+// killed is true if any did. It returns an error if ctx is done, or if members are still alive
+// killTimeout after the first SIGKILL.
+func (t *Tree) WaitOrKill(ctx context.Context, killAt time.Time) (killed bool, _ error) {
 	scanFindsNone := func() bool {
 		members, err := t.scan()
 		return err == nil && len(members) == 0
 	}
 	// liveMembers rechecks only t.known, which is cheap
 	allExited := func() bool { return len(t.liveMembers()) == 0 && scanFindsNone() }
-	if !poll(ctx, killAt, treePollInterval, allExited) && ctx.Err() == nil &&
-		!poll(ctx, time.Now().Add(killTimeout), treePollInterval, t.kill) && ctx.Err() == nil {
-		return fmt.Errorf("processes of session %d are still running after SIGKILL", t.Leader.PID)
+	if poll(ctx, killAt, treePollInterval, allExited) || ctx.Err() != nil {
+		return false, ctx.Err()
 	}
-	return ctx.Err()
+	if !poll(ctx, time.Now().Add(killTimeout), treePollInterval, t.kill) && ctx.Err() == nil {
+		return true, fmt.Errorf("processes of session %d are still running after SIGKILL", t.Leader.PID)
+	}
+	return true, ctx.Err()
 }
 
 // kill sends SIGKILL to all members, and reports whether the tree was already empty.
