@@ -40,13 +40,22 @@ func (h *Hive) runFetches(ctx context.Context, now time.Time) time.Time {
 }
 
 // bring makes a change with the runner. An accepted config may lack files, because it was accepted
-// while the agent was stopped or because they were deleted. bring fetches them first, unless mayFetch
-// is false because the download of a newer config is in progress.
+// while the agent was stopped or because they were deleted or damaged. bring fetches them first, unless
+// mayFetch is false because the download of a newer config is in progress.
 func (h *Hive) bring(ctx context.Context, order runner.Order, mayFetch bool) error {
 	spec, _ := parseConfig(order.Config)
 	cache := h.runner.Assets(order.Agent)
-	if mayFetch && h.Config.Run && order.State == wire.Up && !cache.Has(spec) && (order.Unwell || !h.runner.Keeps(order.Agent, order.Config)) {
-		if err := cache.Stage(ctx, spec, spec, h.source); err != nil {
+	switch {
+	case !mayFetch || !h.Config.Run || order.State != wire.Up:
+	case !order.Unwell && h.runner.Keeps(order.Agent, order.Config):
+		// The next start may have no network. The agent's health checks wait for this, so be brief.
+		verifyCtx, cancel := context.WithTimeout(ctx, time.Second)
+		cache.VerifySecrets(verifyCtx, spec, h.source)
+		cancel()
+	case cache.Has(spec):
+		cache.VerifySecrets(ctx, spec, h.source)
+	default:
+		if err := cache.Stage(ctx, spec, spec, h.source); err != nil && !cache.Has(spec) {
 			return err
 		}
 	}

@@ -115,7 +115,10 @@ func (r *Runner) start(a *agent, p program, o Order) error {
 	}
 	dir, env, err := r.dirAndEnv(a.name, p)
 	if err == nil {
-		err = r.Assets(a.name).Install(p.Spec)
+		var notice string
+		if notice, err = r.Assets(a.name).Install(p.Spec); notice != "" {
+			r.notify(a.name, notice)
+		}
 	}
 	if err != nil {
 		return err

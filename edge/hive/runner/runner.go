@@ -62,6 +62,8 @@ type Runner struct {
 	trees      sync.Map       // shared by all agents' process trees, so that each skips the others' sessions when it scans /proc
 	rotateOnce sync.Once      // starts log rotation when the first agent runs
 
+	digests assets.Digests // shared by all agents' caches
+
 	goBackground   func(func(context.Context)) // runs a task in a goroutine that Close cancels
 	stopBackground func()                      // cancels those tasks and waits for them
 
@@ -243,7 +245,7 @@ func (r *Runner) newAgent(name string) *agent {
 // Assets returns the cache of an agent's files and secrets. [Runner.Bring] starts an agent only if
 // the cache holds those of its config.
 func (r *Runner) Assets(name string) assets.Cache {
-	return assets.CacheOf(r.Dir, name, r.workDir(name))
+	return assets.CacheOf(r.Dir, name, r.workDir(name), &r.digests)
 }
 
 // lock returns the named agent with its opMu held.

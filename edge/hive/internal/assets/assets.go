@@ -1,46 +1,51 @@
-// Package assets provides an agent (a program that a hive runs) with the files and secrets that its
-// config names. Start with [Cache].
+// Package assets provides an agent with the files and secrets that its config names. Start with [Cache].
 //
-// There are two steps. [Cache.Stage] downloads and verifies everything while the agent's old process
-// still runs. [Cache.Install] runs between the old and the new process. It only creates hard links,
-// so it is quick, and needs neither the network nor space for the contents.
+// There are two steps. [Cache.Stage] downloads, verifies and copies everything while the agent's old
+// process still runs. [Cache.Install] runs before each start, and needs no network. It renames those
+// copies into place, and restores the files that the agent has changed.
+//
+// The agent can write to anything in its directory, so each file there is a copy of its own. Only a
+// full disk makes a file a hard link to the cache's entry, as all files were in earlier releases. An
+// entry is therefore verified before each use.
 package assets
 
 import (
 	"bytes"
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"github.com/go-json-experiment/json"
 
 	"muster/internal/agentconfig"
 )
 
 // Cache holds the files and secrets of one agent: those that are installed, and those of the version
-// before or after. The agent's directory has hard links to its entries.
+// before or after.
 type Cache struct {
-	dir     string
-	workDir string
+	dir       string
+	workDir   string
+	digests   *Digests
+	freeSpace func(dir string) int64
 }
 
 // CacheOf returns the cache of an agent in a hive's store. workDir is the agent's directory.
-func CacheOf(store, agent, workDir string) Cache {
-	return Cache{filepath.Join(store, "files", agent), workDir}
+func CacheOf(store, agent, workDir string, digests *Digests) Cache {
+	return Cache{filepath.Join(store, "files", agent), workDir, digests, freeSpace}
 }
 
+// Names in a cache. An entry's name is its key.
 const (
 	secretPrefix = "secret-"
+	sumPrefix    = "sum-"  // with a secret's key: the SHA-256 of the value that was fetched
+	copyPrefix   = "copy-" // a copy of an entry, which waits to be installed
 	manifestName = "installed.json"
+
+	executableSuffix = ".x"
 )
 
 // asset is one entry of a cache.
@@ -66,24 +71,26 @@ func (a asset) digest() string {
 	if a.Text == nil {
 		return a.SHA256
 	}
-	sum := sha256.Sum256([]byte(*a.Text))
-	return hex.EncodeToString(sum[:])
+	return digestOf([]byte(*a.Text))
 }
 
-// key returns the entry's file name. It identifies the contents and the mode, which hard links share.
+// copyName returns the name under which the copy for the asset's path waits in the cache.
+func (a asset) copyName() string { return copyPrefix + digestOf([]byte(a.key()+"/"+a.Path)) }
+
+// key returns the entry's file name. It identifies the contents and the mode.
 func (a asset) key() string {
 	key := a.digest()
 	if a.isSecret() {
 		key = secretPrefix + a.Secret.Name + "." + a.Secret.Version
 	}
 	if a.Executable {
-		key += ".x"
+		key += executableSuffix
 	}
 	return key
 }
 
-// mode returns the entry's permissions. Files are read-only, because writing to one would also change
-// the cached copy.
+// mode returns the permissions of the entry and its copies. Files are read-only, because the next start
+// discards any change.
 func (a asset) mode() fs.FileMode {
 	mode := fs.FileMode(0o400)
 	if a.isSecret() {
@@ -104,82 +111,34 @@ func (a asset) String() string {
 
 func (c Cache) path(key string) string { return filepath.Join(c.dir, key) }
 
-// Has reports whether the cache has an entry for every file and secret of spec.
+// Has reports whether the cache has an intact entry for every file and secret of spec.
 func (c Cache) Has(spec agentconfig.Spec) bool {
-	return !slices.ContainsFunc(assetsOf(spec), func(a asset) bool {
-		_, err := os.Stat(c.path(a.key()))
-		return err != nil
-	})
+	return !slices.ContainsFunc(assetsOf(spec), func(a asset) bool { return !c.isIntact(a) })
 }
 
-// manifest records what was last installed.
-type manifest struct {
-	Paths map[string]string `json:"paths"` // the key of each file in the agent's directory
-	Keys  []string          `json:"keys"`  // all keys, including those of variables
+// isIntact reports whether the cache has the asset's entry, with the stored contents.
+func (c Cache) isIntact(a asset) bool { return c.holds(c.path(a.key()), a.key()) }
+
+// expected returns the digest that the entry with this key and its copies must have, or "" if that is
+// unknown. A secret without a recorded digest is taken as it is, unless it is empty, which no stored
+// secret is.
+func (c Cache) expected(key string) string {
+	if !strings.HasPrefix(key, secretPrefix) {
+		return strings.TrimSuffix(key, executableSuffix)
+	}
+	if digest := cmp.Or(c.recorded(key), c.digests.ofPath(c.path(key))); digest != digestOf(nil) {
+		return digest
+	}
+	return ""
 }
 
-// readManifest returns an empty manifest if none is readable. Files are then left behind, which is
-// harmless.
-func (c Cache) readManifest() (m manifest) {
-	if text, err := os.ReadFile(c.path(manifestName)); err != nil || json.Unmarshal(text, &m) != nil {
-		return manifest{}
+// recorded returns the digest that a secret had when it was fetched. It returns "" for a secret that an
+// earlier release fetched, and which the agent may have changed since.
+func (c Cache) recorded(key string) string {
+	if digest, err := os.ReadFile(c.path(sumPrefix + key)); err == nil && agentconfig.ValidDigest(string(digest)) {
+		return string(digest)
 	}
-	return m
-}
-
-// Install places the files of spec, which must have been staged, in the agent's directory. It removes
-// the files that an earlier call placed there, unless the agent has replaced them.
-func (c Cache) Install(spec agentconfig.Spec) error {
-	old, next := c.readManifest(), manifest{Paths: map[string]string{}}
-	if len(old.Keys) == 0 && !spec.HasAssets() {
-		return nil
-	}
-	root, err := os.OpenRoot(c.workDir) // does not follow symbolic links out of the directory
-	if err != nil {
-		return err
-	}
-	defer root.Close() //nolint:errcheck // a directory
-	for _, a := range assetsOf(spec) {
-		if next.Keys = append(next.Keys, a.key()); a.Path != "" {
-			next.Paths[a.Path] = a.key()
-		}
-	}
-	for name, key := range old.Paths {
-		if next.Paths[name] == "" && c.isLinked(root, name, key) {
-			for ; name != "." && root.Remove(name) == nil; name = path.Dir(name) { // and the directories that become empty
-			}
-		}
-	}
-	for name, key := range next.Paths {
-		if err := c.link(root, name, key); err != nil {
-			return fmt.Errorf("install file %s: %w", name, err)
-		}
-	}
-	if !slices.Equal(old.Keys, next.Keys) || !maps.Equal(old.Paths, next.Paths) {
-		text, _ := json.Marshal(next)                       // the paths came from JSON
-		_ = os.WriteFile(c.path(manifestName), text, 0o600) // a full disk must not prevent the start
-	}
-	return nil
-}
-
-// isLinked reports whether a file in the agent's directory is the cache's entry.
-func (c Cache) isLinked(root *os.Root, name, key string) bool {
-	installed, err := root.Lstat(name)
-	cached, cachedErr := os.Stat(c.path(key))
-	return err == nil && cachedErr == nil && os.SameFile(installed, cached)
-}
-
-// link atomically replaces a file in the agent's directory by the cache's entry.
-func (c Cache) link(root *os.Root, name, key string) error {
-	if c.isLinked(root, name, key) {
-		return nil
-	}
-	const temporary = agentconfig.ReservedPrefix + "link"
-	_ = root.Remove(temporary) // left by a crash
-	if err := cmp.Or(root.MkdirAll(path.Dir(name), 0o700), os.Link(c.path(key), filepath.Join(c.workDir, temporary))); err != nil {
-		return err
-	}
-	return root.Rename(temporary, name)
+	return ""
 }
 
 // Env returns the variables of spec whose values are secrets. Like a shell's $(cat FILE), it drops a
@@ -251,15 +210,18 @@ func (c Cache) Remove() error { return os.RemoveAll(c.dir) }
 
 // prune deletes the entries that are neither installed nor needed by one of specs.
 func (c Cache) prune(specs ...agentconfig.Spec) error {
-	keep := append(c.readManifest().Keys, manifestName)
+	keep := map[string]bool{manifestName: true}
+	for _, key := range c.readManifest().Keys {
+		keep[key] = true
+	}
 	for _, spec := range specs {
 		for _, a := range assetsOf(spec) {
-			keep = append(keep, a.key(), a.key()+partialSuffix)
+			keep[a.key()], keep[a.copyName()] = true, true
 		}
 	}
 	entries, err := os.ReadDir(c.dir)
 	for _, e := range entries {
-		if !slices.Contains(keep, e.Name()) {
+		if !keep[strings.TrimPrefix(strings.TrimSuffix(e.Name(), partialSuffix), sumPrefix)] {
 			err = errors.Join(err, os.RemoveAll(c.path(e.Name())))
 		}
 	}

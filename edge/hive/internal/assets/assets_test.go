@@ -33,7 +33,7 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	store := t.TempDir()
-	f := &fixture{Cache: CacheOf(store, "web", filepath.Join(store, "agents", "web")), t: t, stored: map[string][]byte{}}
+	f := &fixture{Cache: CacheOf(store, "web", filepath.Join(store, "agents", "web"), &Digests{}), t: t, stored: map[string][]byte{}}
 	f.source = NewSource("h1", func(_ context.Context, subject string, _, reply any) error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -80,7 +80,27 @@ func (f *fixture) stage(spec agentconfig.Spec) error {
 func (f *fixture) deploy(spec agentconfig.Spec) {
 	f.t.Helper()
 	f.must(f.stage(spec))
-	f.must(f.Install(spec))
+	f.install(spec, "")
+}
+
+// install checks that the notice contains want, or that there is none if want is "".
+func (f *fixture) install(spec agentconfig.Spec, want string) {
+	f.t.Helper()
+	notice, err := f.Install(spec)
+	if f.must(err); !strings.Contains(notice, want) || want == "" && notice != "" {
+		f.t.Errorf("the notice is %q, want %q", notice, want)
+	}
+}
+
+// write does what an agent does: it writes to a file in place, and keeps its mode.
+func (f *fixture) write(name, text string) {
+	f.t.Helper()
+	name, mode := filepath.Join(f.workDir, name), fs.FileMode(0o600)
+	if info, err := os.Stat(name); err == nil {
+		mode = info.Mode()
+		f.must(os.Chmod(name, 0o600))
+	}
+	f.must(errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte(text), 0o600), os.Chmod(name, mode)))
 }
 
 // expectFiles checks the agent's directory, given as "path mode contents" for each file.
@@ -110,22 +130,25 @@ func TestVersions(t *testing.T) {
 
 	f.must(f.stage(v2))
 	f.expectFiles("conf/a 400 a", "key 600 hunter22\n", "mine 600 data", "web 500 one") // staging changes nothing
-	f.must(f.Install(v2))
+	f.install(v2, "")
 	f.expectFiles("conf 400 c", "mine 600 data", "web 500 two")
 	if env, err := f.Env(v2); err != nil || env["DB"] != "hunter22" {
 		t.Errorf("env %q, %v", env, err)
 	}
 
 	f.requests = nil
-	if f.deploy(v1); f.requests != nil {
+	f.must(f.stage(v1))
+	if f.install(v1, "moved mine to"); f.requests != nil {
 		t.Errorf("the rollback requested %v", f.requests)
 	}
-	f.deploy(f.spec(`"files":{"web":` + f.file([]byte("three")) + `}`))
+	v3 := f.spec(`"files":{"web":` + f.file([]byte("three")) + `}`)
+	f.must(f.stage(v3))
+	f.install(v3, "back to mine")
 	if !f.Has(v1) || f.Has(v2) {
 		t.Error("the cache does not hold exactly the previous version")
 	}
-	f.must(f.Install(agentconfig.Spec{}))
-	f.expectFiles()
+	f.install(agentconfig.Spec{}, "")
+	f.expectFiles("mine 600 data")
 }
 
 func TestDownloadResumes(t *testing.T) {
@@ -158,10 +181,6 @@ func TestWrongDigest(t *testing.T) {
 	}
 	copy(f.stored[spec.Files[0].SHA256], "right")
 	f.deploy(spec)
-
-	// A file that the agent has modified is fetched again.
-	f.must(errors.Join(os.Chmod(f.workDir+"/web", 0o700), os.WriteFile(f.workDir+"/web", []byte("other"), 0)))
-	f.deploy(spec)
 	f.expectFiles("web 500 right")
 }
 
@@ -178,10 +197,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	f.deploy(spec) // the partial file is gone
 
-	dir, err := os.Open(f.dir)
-	f.must(err)
-	defer dir.Close()
-	if err := checkSpace(dir, 1<<60); !errors.Is(err, syscall.ENOSPC) {
+	if err := f.checkSpace(1 << 60); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("space for an exabyte: %v", err)
 	}
 }
@@ -191,7 +207,9 @@ func TestInstallStaysInTheDirectory(t *testing.T) {
 	spec := f.spec(`"files":{"conf/a":{"text":"a"}}`)
 	f.must(f.stage(spec))
 	f.must(os.Symlink(outside, f.workDir+"/conf"))
-	if left, _ := os.ReadDir(outside); f.Install(spec) == nil || len(left) > 0 {
+	f.install(spec, "moved conf to .muster-moved-1-conf")
+	f.expectFiles("conf/a 400 a")
+	if left, _ := os.ReadDir(outside); len(left) > 0 {
 		t.Error("installed a file through a link to another directory")
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"hash"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"strconv"
 	"syscall"
@@ -34,7 +35,7 @@ const (
 
 	requestTimeout = 10 * time.Second
 
-	// diskReserve is the space that a download leaves free for the agents that are running.
+	// diskReserve is the space that a download or a large copy leaves free for the agents that are running.
 	diskReserve = 16 << 20
 )
 
@@ -61,9 +62,9 @@ func (s *Source) fetch(ctx context.Context, function string, ids ...string) (wir
 	return data, err
 }
 
-// Stage makes the cache hold the verified files and secrets of spec. It first deletes the entries that
-// neither spec, nor running, nor the installed version needs. After a failure, the next call resumes
-// an interrupted download. Calls for one agent must not overlap.
+// Stage makes the cache hold the verified files and secrets of spec, and the copies that installing it
+// needs. It first deletes the entries that neither spec, nor running, nor the installed version needs.
+// After a failure, the next call resumes an interrupted download. Calls for one agent must not overlap.
 func (c Cache) Stage(ctx context.Context, spec, running agentconfig.Spec, source *Source) error {
 	if err := errors.Join(os.MkdirAll(c.dir, 0o700), os.MkdirAll(c.workDir, 0o700)); err != nil {
 		return err
@@ -71,22 +72,46 @@ func (c Cache) Stage(ctx context.Context, spec, running agentconfig.Spec, source
 	if err := c.prune(spec, running); err != nil {
 		return err
 	}
+	c.VerifySecrets(ctx, spec, source)
 	for _, a := range assetsOf(spec) {
+		if c.isIntact(a) {
+			continue
+		}
 		if err := c.stage(ctx, a, source); err != nil {
-			if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
-				err = pathErr.Err // the path would crowd the cause out of the status
-			}
-			return fmt.Errorf("cannot fetch %s: %w", a, err)
+			return fmt.Errorf("cannot fetch %s: %w", a, withoutPath(err))
 		}
 	}
-	_, err := c.Env(spec)
+	if _, err := c.Env(spec); err != nil {
+		return err
+	}
+	return c.prepareCopies(spec)
+}
+
+// withoutPath removes the path from an error, which would crowd the cause out of the status.
+func withoutPath(err error) error {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		return pathErr.Err
+	}
 	return err
 }
 
-func (c Cache) stage(ctx context.Context, a asset, source *Source) error {
-	if c.isIntact(a) {
-		return nil
+// VerifySecrets fetches the cached secrets of spec again that have no recorded digest. If that fails,
+// they stay usable, so that an agent can start without a network after an upgrade of its hive. Calls
+// must not overlap each other or [Cache.Stage].
+func (c Cache) VerifySecrets(ctx context.Context, spec agentconfig.Spec, source *Source) {
+	for _, a := range assetsOf(spec) {
+		if c.isUnverified(a) && c.stage(ctx, a, source) != nil {
+			return // the others would probably wait for the same timeout
+		}
 	}
+}
+
+func (c Cache) isUnverified(a asset) bool {
+	return a.isSecret() && c.recorded(a.key()) == "" && c.isIntact(a)
+}
+
+// stage writes the asset's entry.
+func (c Cache) stage(ctx context.Context, a asset, source *Source) error {
 	if a.isSecret() && a.Secret.Version == "" {
 		return errors.New("it did not exist when the agent was declared; set it, and run muster declare restart")
 	}
@@ -97,12 +122,12 @@ func (c Cache) stage(ctx context.Context, a asset, source *Source) error {
 	}
 	resumable := false
 	if a.SHA256 != "" {
-		resumable, err = source.download(ctx, f, a.SHA256, a.Size)
+		resumable, err = c.download(ctx, source, f, a.SHA256, a.Size)
 	} else {
-		err = source.writeSmall(ctx, f, a)
+		err = c.writeSmall(ctx, source, f, a)
 	}
 	if err == nil {
-		err = errors.Join(f.Chmod(a.mode()), f.Sync())
+		err = errors.Join(f.Chmod(a.mode()), f.Sync(), backdate(partial))
 	}
 	if closeErr := f.Close(); err == nil {
 		err = closeErr
@@ -110,30 +135,16 @@ func (c Cache) stage(ctx context.Context, a asset, source *Source) error {
 	if err == nil {
 		err = os.Rename(partial, c.path(a.key()))
 	}
-	if err != nil && !resumable {
+	if err == nil {
+		c.digests.remember(c.path(a.key()), c.expected(a.key()))
+	} else if !resumable {
 		_ = os.Remove(partial) // frees the space on a full disk
 	}
 	return err
 }
 
-// isIntact reports whether the cache has the asset. It verifies a file's digest again, because the
-// agent may have modified the file.
-func (c Cache) isIntact(a asset) bool {
-	f, err := os.Open(c.path(a.key()))
-	if err != nil {
-		return false
-	}
-	defer f.Close() //nolint:errcheck // read-only file
-	if a.isSecret() {
-		return true
-	}
-	sum := sha256.New()
-	_, err = io.Copy(sum, f)
-	return err == nil && hex.EncodeToString(sum.Sum(nil)) == a.digest()
-}
-
 // writeSmall writes a secret, or text from the config, to f.
-func (s *Source) writeSmall(ctx context.Context, f *os.File, a asset) (err error) {
+func (c Cache) writeSmall(ctx context.Context, s *Source, f *os.File, a asset) (err error) {
 	var data []byte
 	if !a.isSecret() {
 		data = []byte(*a.Text)
@@ -143,12 +154,15 @@ func (s *Source) writeSmall(ctx context.Context, f *os.File, a asset) (err error
 	if _, err := f.Write(data); err != nil {
 		return err
 	}
-	return f.Truncate(int64(len(data)))
+	if err := f.Truncate(int64(len(data))); err != nil || !a.isSecret() {
+		return err
+	}
+	return os.WriteFile(c.path(sumPrefix+a.key()), []byte(digestOf(data)), 0o600)
 }
 
 // download completes f, which may hold the beginning of the file, and verifies it. resumable is true
 // if it failed because of the transfer, so that what f holds is worth keeping.
-func (s *Source) download(ctx context.Context, f *os.File, digest string, size int64) (resumable bool, err error) {
+func (c Cache) download(ctx context.Context, s *Source, f *os.File, digest string, size int64) (resumable bool, err error) {
 	if size > wire.FileChunk { // small files do not wait for large ones
 		if err := s.downloads.Acquire(ctx, 1); err != nil {
 			return true, err
@@ -160,7 +174,7 @@ func (s *Source) download(ctx context.Context, f *os.File, digest string, size i
 	if err != nil {
 		return false, err
 	}
-	if err := checkSpace(f, size-offset); err != nil {
+	if err := c.checkSpace(size - offset); err != nil {
 		return false, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -219,14 +233,18 @@ func resume(f *os.File, sum hash.Hash, size int64) (offset int64, err error) {
 	return offset, f.Truncate(offset)
 }
 
-// checkSpace fails if writing size bytes to f would fill its disk.
-func checkSpace(f *os.File, size int64) error {
-	var disk syscall.Statfs_t
-	if syscall.Fstatfs(int(f.Fd()), &disk) != nil || disk.Blocks == 0 { // the writes will show it
-		return nil //nolint:nilerr // see above
-	}
-	if free := int64(disk.Bavail) * int64(disk.Bsize); free < size+diskReserve { //nolint:unconvert // the types differ between systems
+// checkSpace fails if writing size bytes would fill the disk.
+func (c Cache) checkSpace(size int64) error {
+	if free := c.freeSpace(c.dir); free < size+diskReserve {
 		return fmt.Errorf("%w: it needs %d MiB, and %d MiB are free", syscall.ENOSPC, (size+diskReserve)>>20, free>>20)
 	}
 	return nil
+}
+
+func freeSpace(dir string) int64 {
+	var disk syscall.Statfs_t
+	if syscall.Statfs(dir, &disk) != nil || disk.Blocks == 0 {
+		return math.MaxInt64 // the writes will show it
+	}
+	return int64(disk.Bavail) * int64(disk.Bsize) //nolint:unconvert // the types differ between systems
 }

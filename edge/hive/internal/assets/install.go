@@ -1,0 +1,198 @@
+package assets
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/internal/agentconfig"
+)
+
+// manifest records what is installed.
+type manifest struct {
+	Paths map[string]string `json:"paths"` // the key of each file in the agent's directory
+	Keys  []string          `json:"keys"`  // all keys, including those of variables
+	Moved []move            `json:"moved,omitempty"`
+}
+
+// readManifest returns an empty manifest if none is readable. Files are then left behind or moved
+// aside, which loses nothing.
+func (c Cache) readManifest() (m manifest) {
+	if text, err := os.ReadFile(c.path(manifestName)); err != nil || json.Unmarshal(text, &m) != nil || m.Paths == nil {
+		return manifest{Paths: map[string]string{}}
+	}
+	return m
+}
+
+// writeManifest ignores failures, because a full disk must not prevent a start.
+func (c Cache) writeManifest(m manifest) {
+	text, _ := json.Marshal(m, json.Deterministic(true)) // the paths came from JSON
+	if old, _ := os.ReadFile(c.path(manifestName)); bytes.Equal(old, text) {
+		return
+	}
+	if partial := c.path(manifestName + partialSuffix); os.WriteFile(partial, text, 0o600) == nil {
+		_ = os.Rename(partial, c.path(manifestName))
+	}
+}
+
+// installation is one call of [Cache.Install].
+type installation struct {
+	Cache
+	manifest
+	root    *os.Root // the agent's directory; it does not follow symbolic links that lead out of it
+	relock  []func() // undoes unlock
+	notices []string
+}
+
+// Install gives each file of spec, which must have been staged, its stored contents in the agent's
+// directory. The agent must not be running. Install removes the unchanged files of the version before,
+// and never deletes what the agent keeps at other paths; see [installation.moveAside].
+//
+// notice is what the operator should know about, or "". It is valid even if Install fails.
+func (c Cache) Install(spec agentconfig.Spec) (notice string, err error) {
+	in := installation{Cache: c, manifest: c.readManifest()}
+	if len(in.Keys)+len(in.Paths)+len(in.Moved) == 0 && !spec.HasAssets() {
+		return "", nil
+	}
+	if info, err := os.Stat(c.workDir); err == nil {
+		in.unlock(".", info)
+	}
+	defer func() {
+		for _, relock := range in.relock {
+			relock()
+		}
+	}()
+	if in.root, err = os.OpenRoot(c.workDir); err != nil {
+		return "", err
+	}
+	defer in.root.Close() //nolint:errcheck // a directory
+	err = in.install(spec)
+	c.writeManifest(in.manifest)
+	return summarize(in.notices), err
+}
+
+func (in *installation) install(spec agentconfig.Spec) error {
+	var keys []string
+	paths := map[string]bool{}
+	for _, a := range assetsOf(spec) {
+		keys, paths[a.Path] = append(keys, a.key()), true
+		if a.isSecret() && !in.isIntact(a) {
+			return fmt.Errorf("install %s: %w", a, errDamaged)
+		} else if in.isUnverified(a) {
+			in.notef("%s could not be fetched again, so the agent got the copy that an earlier release kept, which it may have changed", a)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(in.Paths)) {
+		if !paths[name] {
+			in.remove(name)
+		}
+	}
+	in.moveBack(spec)
+	for _, f := range spec.Files {
+		if err := in.place(asset{File: f}); err != nil {
+			return fmt.Errorf("install file %s: %w", f.Path, withoutPath(err))
+		}
+	}
+	in.Keys = keys
+	return nil
+}
+
+func (in *installation) abs(name string) string { return filepath.Join(in.workDir, name) }
+
+// remove deletes a file of the version before, and the directories that become empty. A file that the
+// agent has changed stays, as its own.
+func (in *installation) remove(name string) {
+	key := in.Paths[name]
+	delete(in.Paths, name)
+	if in.blockedParent(name) != "" || !in.holds(in.abs(name), key) || in.root.Remove(name) != nil {
+		return
+	}
+	for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
+		if info, err := in.root.Lstat(dir); err != nil || !info.IsDir() || in.root.Remove(dir) != nil {
+			return
+		}
+	}
+}
+
+// place installs one file.
+func (in *installation) place(a asset) error {
+	if parent := in.blockedParent(a.Path); parent != "" {
+		if err := in.moveAside(parent, a); err != nil {
+			return err
+		}
+	}
+	if !in.isCopy(in.abs(a.Path), a) {
+		if err := in.replace(a); err != nil {
+			return err
+		}
+	}
+	in.Paths[a.Path] = a.key()
+	return nil
+}
+
+// replace puts a new copy at the asset's path, whose existing parents must be directories.
+func (in *installation) replace(a asset) error {
+	prepared := in.path(a.copyName())
+	if a.Text == nil && !in.isCopy(prepared, a) && !in.isIntact(a) {
+		return errDamaged
+	}
+	freed, err := in.vacate(a)
+	if err != nil {
+		return err
+	}
+	const temporary = agentconfig.ReservedPrefix + "link"
+	_ = in.root.Remove(temporary) // left by a crash
+	if !in.isCopy(prepared, a) || os.Rename(prepared, in.abs(temporary)) != nil {
+		err = in.writeCopy(in.abs(temporary), a, freed)
+	}
+	if isFull(err) && in.linkEntry(in.abs(temporary), a) == nil {
+		in.notef("the disk is too full for a copy of %s, so writing to it would also change the hive's copy; free some space and restart the agent", a.Path)
+	} else if err != nil {
+		return err
+	}
+	if err := cmp.Or(in.root.MkdirAll(path.Dir(a.Path), 0o700), in.root.Rename(temporary, a.Path)); err != nil {
+		return err
+	}
+	in.digests.remember(in.abs(a.Path), in.expected(a.key()))
+	return nil
+}
+
+// vacate clears the asset's path. It deletes a file that was installed there, even if the agent has
+// changed it, and returns the space that this frees.
+func (in *installation) vacate(a asset) (freed int64, err error) {
+	info, err := in.root.Lstat(a.Path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return 0, nil
+	case err != nil:
+		return 0, err
+	case info.IsDir() || in.Paths[a.Path] == "" && !in.holds(in.abs(a.Path), a.key()):
+		return 0, in.moveAside(a.Path, a)
+	case !isShared(info):
+		freed = info.Size()
+	}
+	return freed, in.root.Remove(a.Path)
+}
+
+func (in *installation) notef(format string, args ...any) {
+	in.notices = append(in.notices, fmt.Sprintf(format, args...))
+}
+
+// summarize joins notices into a text that is short enough for a report.
+func summarize(notices []string) string {
+	const limit = 3
+	if notices = slices.Compact(notices); len(notices) > limit {
+		notices = append(notices[:limit], fmt.Sprintf("and %d more", len(notices)-limit))
+	}
+	return strings.Join(notices, "; ")
+}
