@@ -29,6 +29,8 @@ const (
 // Values of [FleetNotice.Why]. A hive gets only the first one that applies.
 const (
 	NoticeRunningUndeclared = "running_undeclared" // the hive runs agents that are not declared
+	NoticeCrashing          = "crashing"           // the hive is in sync, but an agent has reached [CrashLimit]
+	NoticeDataAtRisk        = "data_at_risk"       // the hive is in sync, but an agent has an [Observed.Notice]
 	NoticeWarning           = "warning"            // the hive is in sync, but an agent has a warning
 	NoticeUndeclared        = "undeclared"         // the hive reports, but has no declaration and runs no agents
 )
@@ -58,9 +60,11 @@ type Fleet struct {
 	// Next is [HiveQuery.After] for the next page, or "" on the last page.
 	Next string `json:"next"`
 
-	// The next three fields count the hives that have each kind of notice. A declared hive with a
+	// The next five fields count the hives that have each kind of notice. A declared hive with a
 	// notice is also counted in InSync.
 	RunningUndeclared int `json:"running_undeclared,omitzero"`
+	Crashing          int `json:"crashing,omitzero"`
+	DataAtRisk        int `json:"data_at_risk,omitzero"`
 	Warnings          int `json:"warnings,omitzero"`
 	Undeclared        int `json:"undeclared,omitzero"`
 	// Notices is paginated together with Worst, as one list in which Worst comes first.
@@ -72,11 +76,13 @@ type Fleet struct {
 type FleetNotice struct {
 	Hive string `json:"hive"`
 	// Why is one of the Notice constants.
-	Why string `json:"notice" jsonschema:"enum=running_undeclared,enum=warning,enum=undeclared"`
-	// Agents lists the agents that are undeclared, or that have a warning.
+	Why string `json:"notice" jsonschema:"enum=running_undeclared,enum=crashing,enum=data_at_risk,enum=warning,enum=undeclared"`
+	// Agents lists the agents that the notice concerns.
 	Agents []string `json:"agents"`
-	// Warning describes the notice. If several agents have a warning, it is the first agent's.
+	// Warning describes the notice. If it differs between the agents, each part names its agent.
 	Warning string `json:"warning"`
+	// ByAgent says what is wrong with each of Agents.
+	ByAgent map[string]string `json:"by_agent,omitempty"`
 }
 
 // FleetLine describes a hive that is out of sync or silent.
@@ -89,8 +95,14 @@ type FleetLine struct {
 	// Since is when the hive went out of sync, or when a silent hive last reported. If the hive's
 	// reports do not give that time, it is the time of the declaration.
 	Since time.Time `json:"since"`
-	// Error describes what is wrong, if that is known.
+	// Error describes what is wrong, if that is known: a fault of the whole hive, or else the errors
+	// of Agents. If those differ, each part names its agent.
 	Error string `json:"error"`
+	// Problem is the fault of the whole hive, if there is one; see [Report.Problem].
+	Problem string `json:"problem,omitzero"`
+	// ByAgent says what is wrong with each of Agents, and with agents that need attention although
+	// they are in sync. It has at most [FleetAgentsMax] entries.
+	ByAgent map[string]string `json:"by_agent,omitempty"`
 	// Code is [CorruptRecord] if some of the hive's stored data is unreadable.
 	Code Code `json:"error_code,omitempty"`
 }

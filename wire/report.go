@@ -133,6 +133,8 @@ type HiveStatus struct {
 	Agents     map[string]AgentStatus `json:"agents"`              // by agent name
 	Undeclared []string               `json:"undeclared,omitzero"` // agents that run but are not declared
 	Features   []string               `json:"features,omitempty"`  // see [Report.Features]
+	// NeedsAttention lists the agents that have reached [CrashLimit] or have an [Observed.Notice].
+	NeedsAttention []string `json:"needs_attention,omitzero"`
 }
 
 // AgentStatus compares the desired and reported state of one agent.

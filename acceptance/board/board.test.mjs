@@ -94,6 +94,9 @@ async function checkAppearance(page, name) {
   }
 }
 
+// failAlone starts a hive with an error of its own, because hives with the same failure share a row.
+const failAlone = (name) => declare(name) && hive(name, "--on-change", `echo 'no route from ${name}' >&2; exit 1`);
+
 test("a stopped hive is at the top within 35 s", async () => {
   const hives = ["web-01", "web-02", "web-03"].map((name) => declare(name) && hive(name));
   call("resolve.define.api", { static: { a: "127.0.0.1:80" } });
@@ -109,11 +112,13 @@ test("an error with a script in it stays text", async () => {
   hive("db-01", "--on-change", "echo 'no space left on device' >&2; exit 1");
   declare("web-04");
   hive("web-04", "--on-change", `echo '${error}' >&2; exit 1`);
-  for (const name of ["1", "2", "x".repeat(59), "4", "5", "6"]) declare(`edge-${name}`);
+  await waitForText("#hives", "2 out of sync"); // the oldest failures are listed first
+  for (const name of ["1", "2", "x".repeat(59), "4", "5", "6"]) failAlone(`edge-${name}`);
   call("join.start.r2", JSON.parse(readFileSync("docs/rack.json")));
   call("resolve.define.search", { leases: {} });
   await waitForText("#hives li", error);
   await waitForText("#hives mark", "out of sync");
+  await waitForText("#hives", "8 out of sync");
   assert.equal(await page.locator("main script, main img").count(), 0);
   assert.equal(await page.evaluate(() => window.ran), undefined);
 });
@@ -121,7 +126,7 @@ test("an error with a script in it stays text", async () => {
 test("the page is complete without JavaScript", async () => {
   const plain = await browser.newPage({ javaScriptEnabled: false });
   await plain.goto(replica.board);
-  assert.match(await plain.innerText("#hives"), /updated \d+ s ago.*<script>.*web-02/s);
+  assert.match(await plain.innerText("#hives"), /updated \d+ s ago.*web-02.*<script>/s);
   await plain.close();
 });
 
@@ -134,7 +139,7 @@ test("the keyboard reaches everything, and keeps its place while the page change
   await press("Enter"); // follow the link to the hives
   await press("Tab", (await page.locator("#hives > ol a").count()) + 1);
   await press("Enter"); // expand their list
-  declare("edge-7");
+  failAlone("edge-7");
   await waitForText("details li", "edge-7");
   assert.equal(await page.innerText(":focus"), "The next 4");
   await page.keyboard.press("Enter");

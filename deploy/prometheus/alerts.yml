@@ -28,6 +28,13 @@ groups:
           summary: "Hives that run undeclared agents: {{ $value }}"
           description: muster status lists them. Declare those agents. To remove one, declare it destroyed.
 
+      - alert: MusterAgentsNeedAttention
+        expr: sum without (notice) (max without (instance, pod) (muster_hive_notices{notice=~"crashing|data_at_risk"})) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Hives with an agent that keeps crashing or may have lost data: {{ $value }}"
+          description: muster status lists them, with the last exit or the event.
+
       - alert: MusterRacksWaiting
         expr: sum without (state) (max without (instance, pod) (muster_racks{state!~"completed|initialized|failed|unreadable"})) > 0
         for: 15m

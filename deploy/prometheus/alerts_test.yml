@@ -116,3 +116,12 @@ tests:
           - {labels: '{alertname="MusterStorageNearlyFull"}', value: 1}
           - {labels: '{alertname="MusterUndeclaredAgents"}', value: 1}
           - {labels: '{alertname="MusterNATSQuorumLost"}', value: 1}
+
+  - name: an agent keeps crashing, and is out of sync at times
+    interval: 1m
+    input_series:
+      - {series: 'muster_hives{instance="a",state="in_sync"}', values: 1x5}
+      - {series: 'muster_hive_notices{instance="a",notice="crashing"}', values: 0 0 1 0 1 1}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - {expr: *firing, eval_time: 2m, exp_samples: [{labels: '{alertname="MusterAgentsNeedAttention"}', value: 1}]}

@@ -37,7 +37,7 @@ var (
 	}
 	viewCommand   = spec.Command{Lists: "agent"}
 	listCommand   = spec.Command{Lists: "hive", Examples: []string{"--select zone=b"}}
-	fleetCommand  = spec.Command{Examples: []string{"--select zone=b"}}
+	fleetCommand  = spec.Command{Examples: []string{"--select zone=b"}, Omit: []string{"by_agent", "problem"}} // error has their text
 	searchCommand = spec.Command{
 		Examples: []string{"--name web --select zone=b"}, Help: map[string]string{"name": "Only hives whose name contains this text."},
 	}

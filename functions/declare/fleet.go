@@ -199,14 +199,17 @@ func (fi *fleetIndex) stateGauge() spec.Gauge {
 }
 
 // noticeGauge defines the Prometheus gauge of hives with a notice. A notice flags a hive that is
-// neither out of sync nor silent, but has one of the conditions that Help lists.
+// neither out of sync nor silent, but that an operator should see.
 func (fi *fleetIndex) noticeGauge() spec.Gauge {
 	return spec.Gauge{
-		Name: "muster_hive_notices", Help: "Number of hives that run undeclared agents, have warnings or have no declaration.", Label: "notice",
-		Values: []string{wire.NoticeRunningUndeclared, wire.NoticeWarning, wire.NoticeUndeclared},
+		Name: "muster_hive_notices", Help: "Number of hives with a notice, such as undeclared or crashing agents.", Label: "notice",
+		Values: []string{wire.NoticeRunningUndeclared, wire.NoticeCrashing, wire.NoticeDataAtRisk, wire.NoticeWarning, wire.NoticeUndeclared},
 		Count: func(ctx context.Context) (map[string]int, error) {
 			f, err := fi.counts(ctx)
-			return map[string]int{wire.NoticeRunningUndeclared: f.RunningUndeclared, wire.NoticeWarning: f.Warnings, wire.NoticeUndeclared: f.Undeclared}, err
+			return map[string]int{
+				wire.NoticeRunningUndeclared: f.RunningUndeclared, wire.NoticeCrashing: f.Crashing, wire.NoticeDataAtRisk: f.DataAtRisk,
+				wire.NoticeWarning: f.Warnings, wire.NoticeUndeclared: f.Undeclared,
+			}, err
 		},
 	}
 }

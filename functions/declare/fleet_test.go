@@ -57,16 +57,20 @@ func TestFleet_EachKindOfTrouble(t *testing.T) {
 		r.reportedLog.Put("garbled", []byte(`{`))
 		r.reportedLog.Put("twin", []byte(`{"wanted_revision":7,"problem":"two report","agents":{`+up+`}}`))
 		none := []string{}
+		const behind, undeclared = "the hive last reported on revision 4; its declaration is at revision 10", "the hive reports but has no declaration"
 		want := wire.Fleet{Hives: 8, InSync: 1, Off: 5, Silent: 2, RunningUndeclared: 1, Worst: []wire.FleetLine{
-			{Hive: "twin", Why: "off", Agents: none, Since: at(0), Error: "two report"},
+			{Hive: "twin", Why: "off", Agents: none, Since: at(0), Error: "two report", Problem: "two report"},
 			{Hive: "corrupt", Why: "off", Agents: none, Since: at(5), Error: "the hive's record in muster_wanted cannot be read", Code: wire.CorruptRecord},
-			{Hive: "failing", Why: "off", Agents: []string{"b", "c"}, Since: at(10), Error: "exit 3"},
-			{Hive: "behind", Why: "off", Agents: []string{"web"}, Since: at(40), Error: "the hive last reported on revision 4; its declaration is at revision 10"},
+			{
+				Hive: "failing", Why: "off", Agents: []string{"b", "c"}, Since: at(10), Error: "b: b is offline and should be up; c: exit 3",
+				ByAgent: map[string]string{"b": "b is offline and should be up", "c": "exit 3"},
+			},
+			{Hive: "behind", Why: "off", Agents: []string{"web"}, Since: at(40), Error: behind, ByAgent: map[string]string{"web": behind}},
 			{Hive: "garbled", Why: "off", Agents: none, Since: at(40), Error: "the hive's record in muster_reported cannot be read", Code: wire.CorruptRecord},
 			{Hive: "never", Why: "silent", Agents: none, Since: at(0), Error: "the hive has never reported"},
 			{Hive: "silent", Why: "silent", Agents: none, Since: at(5)},
 		}, Notices: []wire.FleetNotice{
-			{Hive: "removed", Why: "running_undeclared", Agents: []string{"web"}, Warning: "the hive reports but has no declaration"},
+			{Hive: "removed", Why: "running_undeclared", Agents: []string{"web"}, Warning: undeclared, ByAgent: map[string]string{"web": undeclared}},
 		}}
 		if d := cmp.Diff(want, fleetOf(t, r.newIndex(), wire.HiveQuery{})); d != "" {
 			t.Fatalf("want -, got +\n%s", d)

@@ -30,7 +30,7 @@ func TestNotices_UndeclaredHivesAgentsAndWarnings(t *testing.T) {
 		if f.Hives != 3 || f.InSync != 3 || len(f.Worst) != 0 || f.RunningUndeclared != 2 || f.Warnings != 1 || f.Undeclared != 1 {
 			t.Errorf("counts: %+v", f)
 		}
-		if n, err := all.noticeGauge().Count(t.Context()); err != nil || fmt.Sprint(n) != "map[running_undeclared:2 undeclared:1 warning:1]" {
+		if n, err := all.noticeGauge().Count(t.Context()); err != nil || fmt.Sprint(n) != "map[crashing:0 data_at_risk:0 running_undeclared:2 undeclared:1 warning:1]" {
 			t.Errorf("gauge: %v, %v", n, err)
 		}
 		s, err := summarize(t.Context(), func(_ context.Context, _ string, _, reply any, _ ...string) error {

@@ -136,6 +136,9 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 			Wanted: cmp.Or(a.state, a.unknownState), Reported: h.State(want, got), InSync: h.Agent(want, got) == insync.OK,
 			Error: release.AgentError(h, want, got, needs), Warning: r.Warning, Observed: cmp.Or(r.Observed, &wire.Observed{}),
 		}
+		if diagnosis.AttentionOf(r.Observed).Kind != "" {
+			s.NeedsAttention = append(s.NeedsAttention, a.name)
+		}
 		s.InSync = s.InSync && agentStatus.InSync
 		s.Agents[a.name] = agentStatus
 	}

@@ -37,7 +37,7 @@ func TestFleet_AgreesWithStatusAfterAnyWrites(t *testing.T) {
 				_, revision := r.stored(t, "h")
 				r.reportedLog.Put("h", fmt.Appendf(nil, `{"wanted_revision":%d%s,"agents":{%s}}`, revision,
 					pick(`,"process":"p"`, "", `,"process":"p","features":["check.strict"]`, `,"problem":"duplicate"`),
-					agents("", `,"warning":"typo"`, `,"error":"no"`, `,"config_hash":"`+wire.Config(strictConfig).Hash()+`"`)))
+					agents("", `,"warning":"typo"`, `,"crashes":3`, `,"notice":"killed"`, `,"error":"no"`, `,"config_hash":"`+wire.Config(strictConfig).Hash()+`"`)))
 			case "wait":
 				age = time.Hour
 			case "remove":
@@ -59,6 +59,12 @@ func describeByFleet(f wire.Fleet) string {
 	switch {
 	case f.Hives == 0:
 		return string(wire.HiveNotDeclared)
+	case f.InSync == 1 && f.Crashing+f.DataAtRisk == 1:
+		return fmt.Sprint("attention", f.Notices[0].Agents)
+	case f.InSync == 1 && f.RunningUndeclared == 1:
+		return wire.NoticeRunningUndeclared + fmt.Sprint(slices.DeleteFunc(f.Notices[0].Agents, func(name string) bool {
+			return f.Notices[0].ByAgent[name] != "running but not declared"
+		}))
 	case f.InSync == 1 && f.Notices != nil:
 		return fmt.Sprint(f.Notices[0].Why, f.Notices[0].Agents)
 	case f.InSync == 1:
@@ -68,14 +74,19 @@ func describeByFleet(f wire.Fleet) string {
 	case f.Worst[0].Error == "duplicate":
 		return f.Worst[0].Why + f.Worst[0].Error
 	}
-	return fmt.Sprint(f.Worst[0].Why, f.Worst[0].Agents, f.Worst[0].Error)
+	// Descriptions of a mismatch, which declare.status does not have, are left out.
+	errors := maps.Clone(f.Worst[0].ByAgent)
+	maps.DeleteFunc(errors, func(name, text string) bool {
+		return !slices.Contains(f.Worst[0].Agents, name) || strings.Contains(text, " should be ") || strings.Contains(text, "declar")
+	})
+	return fmt.Sprint(f.Worst[0].Why, f.Worst[0].Agents, errors)
 }
 
 // describeByStatus derives from declare.status the prefix that describeByFleet must return.
 func (r *fixture) describeByStatus(hive string) string {
 	s, err := r.statusOf(hive)
 	var outOfSync, warned []string
-	firstError := ""
+	errors := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(s.Agents)) {
 		a := s.Agents[name]
 		if !a.InSync {
@@ -84,8 +95,8 @@ func (r *fixture) describeByStatus(hive string) string {
 		if a.Warning != "" {
 			warned = append(warned, name)
 		}
-		if firstError == "" {
-			firstError = a.Error
+		if a.Error != "" {
+			errors[name] = strings.TrimPrefix(a.Notice+"; "+a.Error, "; ")
 		}
 	}
 	switch {
@@ -93,6 +104,8 @@ func (r *fixture) describeByStatus(hive string) string {
 		return string(wire.AsError(err).Code)
 	case s.InSync && s.Undeclared != nil:
 		return fmt.Sprint(wire.NoticeRunningUndeclared, s.Undeclared)
+	case s.InSync && s.NeedsAttention != nil:
+		return fmt.Sprint("attention", s.NeedsAttention)
 	case s.InSync && warned != nil:
 		return fmt.Sprint(wire.NoticeWarning, warned)
 	case s.InSync:
@@ -102,7 +115,7 @@ func (r *fixture) describeByStatus(hive string) string {
 	case s.Problem != "":
 		return wire.HiveOff + s.Problem
 	}
-	return fmt.Sprint(wire.HiveOff, outOfSync, firstError)
+	return fmt.Sprint(wire.HiveOff, outOfSync, errors)
 }
 
 func TestStatus_AdvisesToUpgradeAnOldHive(t *testing.T) {

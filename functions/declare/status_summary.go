@@ -3,9 +3,12 @@ package declare
 import (
 	"cmp"
 	"context"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
+	"muster/functions/declare/census"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -39,33 +42,77 @@ func summarize(ctx context.Context, call spec.AskOp) (spec.Summary, error) {
 	s := spec.Summary{
 		Age: time.Duration(f.AgeMS) * time.Millisecond, Stale: f.Stale,
 		Counts: []spec.Count{
-			{State: wire.HiveOff, N: f.Off, Grade: spec.Wrong},       // "off" means out of sync
 			{State: wire.HiveSilent, N: f.Silent, Grade: spec.Wrong}, // no recent report
+			{State: wire.HiveOff, N: f.Off, Grade: spec.Wrong},       // "off" means out of sync
 			{State: "in sync", N: f.InSync, Grade: spec.Well},
 		},
 	}
-	for _, hive := range f.Worst { // the hives that are out of sync or silent; Why says which
-		detail := cmp.Or(hive.Error, "it has stopped reporting")
-		if agents := strings.Join(hive.Agents, ", "); agents != "" && !strings.HasPrefix(detail, agents+" ") {
-			detail = agents + ": " + detail
-		}
-		s.Findings = append(s.Findings, spec.Finding{
-			Name: hive.Hive, State: hive.Why, Grade: spec.Wrong, Since: hive.Since, Detail: detail, More: "muster declare status " + hive.Hive,
-		})
+	for _, l := range causesFirst(ctx, call, f) {
+		finding := spec.Finding{Name: l.Hive, State: l.Why, Grade: spec.Wrong, Since: l.Since}
+		text := cmp.Or(l.Error, "it has stopped reporting; check its host, its network and its muster hive process")
+		s.Findings = append(s.Findings, describe(finding, l.Problem, l.ByAgent, l.Agents, text))
 	}
 	addNotices(&s, f)
 	return s, nil
 }
 
+// causesFirst returns the hives that are not in sync, starting with those that have stopped
+// reporting: the loss of one host often makes the agents of many others fail.
+func causesFirst(ctx context.Context, call spec.AskOp, f wire.Fleet) []wire.FleetLine {
+	var lost, others []wire.FleetLine
+	lines := f.Worst
+	// The out-of-sync hives come first in the reply, and may leave no room for the silent ones.
+	var rest wire.Fleet
+	if f.Silent > 0 && len(lines) < f.Off+f.Silent && call(ctx, "fleet", wire.HiveQuery{After: census.BeforeSilent(), Limit: spec.FindingsMax}, &rest) == nil {
+		lines = slices.DeleteFunc(lines, func(l wire.FleetLine) bool {
+			return l.Why == wire.HiveSilent || slices.ContainsFunc(rest.Worst, func(r wire.FleetLine) bool { return r.Hive == l.Hive })
+		})
+		lines = append(lines, rest.Worst...)
+	}
+	for _, l := range lines {
+		if l.Why == wire.HiveSilent && l.Error == "" { // a hive that has never reported has an error
+			lost = append(lost, l)
+		} else {
+			others = append(others, l)
+		}
+	}
+	room := max(spec.FindingsMax/2, spec.FindingsMax-len(others))
+	return append(lost[:min(len(lost), room)], others...)
+}
+
+// describe completes the finding for a hive. An older replica sends no byAgent, and its text may be
+// that of any one of the agents.
+func describe(f spec.Finding, problem string, byAgent map[string]string, agents []string, text string) spec.Finding {
+	f.More, f.Detail = "muster declare status "+f.Name, text
+	switch {
+	case len(byAgent) > 0:
+		var parts []spec.Part
+		if problem != "" {
+			parts = append(parts, spec.Part{Text: problem})
+		}
+		for _, agent := range slices.Sorted(maps.Keys(byAgent)) {
+			parts = append(parts, spec.Part{Agent: agent, Text: byAgent[agent]})
+		}
+		f.Parts, f.Detail = &parts, spec.JoinParts(parts)
+	case len(agents) == 1:
+		f.Detail = spec.JoinParts([]spec.Part{{Agent: agents[0], Text: text}})
+	case len(agents) > 1:
+		f.Detail = strings.Join(agents, ", ") + "; one of them: " + text
+	}
+	return f
+}
+
 // addNotices adds the fleet's notices to a summary. A notice flags something unusual about a hive
-// that is neither out of sync nor silent: it runs agents that are not declared, it reports a
-// warning, or it reports without having a declaration (desired state).
+// that is neither out of sync nor silent: it runs agents that are not declared, it reports crashes,
+// a risk to data or a warning, or it reports without having a declaration (desired state).
 func addNotices(s *spec.Summary, f wire.Fleet) {
 	for _, kind := range []struct {
 		notice string
 		spec.Count
 	}{
 		{wire.NoticeRunningUndeclared, spec.Count{State: "with undeclared agents", N: f.RunningUndeclared, Grade: spec.Wrong}},
+		{wire.NoticeCrashing, spec.Count{State: "with crashes", N: f.Crashing, Grade: spec.Wrong}},
+		{wire.NoticeDataAtRisk, spec.Count{State: "with data at risk", N: f.DataAtRisk, Grade: spec.Wrong}},
 		{wire.NoticeWarning, spec.Count{State: "with warnings", N: f.Warnings, Grade: spec.UnderWay}},
 		{wire.NoticeUndeclared, spec.Count{State: "undeclared", N: f.Undeclared, Grade: spec.UnderWay}},
 	} {
@@ -74,11 +121,8 @@ func addNotices(s *spec.Summary, f wire.Fleet) {
 			if n.Why != kind.notice {
 				continue
 			}
-			finding := spec.Finding{Name: n.Hive, State: kind.State, Grade: kind.Grade, Detail: n.Warning, More: "muster declare status " + n.Hive}
-			if len(n.Agents) > 0 {
-				finding.Detail = strings.Join(n.Agents, ", ") + ": " + n.Warning
-			}
-			s.Findings = append(s.Findings, finding)
+			finding := spec.Finding{Name: n.Hive, State: kind.State, Grade: kind.Grade}
+			s.Findings = append(s.Findings, describe(finding, "", n.ByAgent, n.Agents, n.Warning))
 		}
 	}
 }

@@ -48,7 +48,13 @@ func findingFor(line wire.ServiceLine) spec.Finding {
 	case line.Status != wire.StatusFresh:
 		f.Detail = "its source (" + line.Source + ") has not answered yet"
 	case line.Backends == 0:
-		f.State, f.Detail = "empty", "it has no backends; if it is no longer needed, run muster resolve remove "+line.Service
+		// An outage looks the same as an obsolete service, so this never advises a removal.
+		f.State, f.Detail = "empty", "no backends"
+		if line.Source == wire.SourceLeases {
+			f.Detail += "; no agent or program is registered"
+		} else {
+			f.Detail += "; its source (" + line.Source + ") lists none"
+		}
 	default:
 		f.Grade = spec.Well
 	}

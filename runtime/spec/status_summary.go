@@ -2,6 +2,8 @@ package spec
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -57,6 +59,33 @@ type Finding struct {
 	Since  time.Time `json:"since,omitzero"` // when it entered that state; zero if unknown
 	Detail string    `json:"detail"`         // a one-line explanation
 	More   string    `json:"more"`           // the command that shows the item's details
+
+	// Parts, if set, is Detail divided among the agents that it concerns. It is a pointer so that a
+	// Finding stays comparable.
+	Parts *[]Part `json:"-"`
+}
+
+// Part is what is wrong with one agent or, if Agent is "", with the item as a whole.
+type Part struct{ Agent, Text string }
+
+// JoinParts returns the [Finding.Detail] for parts. Agents with the same text share it.
+func JoinParts(parts []Part) string {
+	var texts []string
+	agents := map[string][]string{}
+	for _, p := range parts {
+		if !slices.Contains(texts, p.Text) {
+			texts = append(texts, p.Text)
+		}
+		if p.Agent != "" {
+			agents[p.Text] = append(agents[p.Text], p.Agent)
+		}
+	}
+	for i, text := range texts {
+		if names := strings.Join(agents[text], ", "); names != "" && !strings.HasPrefix(text, names+" ") {
+			texts[i] = names + ": " + text
+		}
+	}
+	return strings.Join(texts, "; ")
 }
 
 // Grade is the severity of a state.

@@ -8,7 +8,6 @@ import (
 
 	"muster/cmd/muster/board/internal/pages"
 	"muster/cmd/muster/glance"
-	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -28,21 +27,26 @@ type overview struct {
 // findingRows is the data of the template "rows": a section and a subset of its findings.
 type findingRows struct {
 	glance.Section
-	Rows     []spec.Finding
+	Rows     []glance.Row
 	hasPages bool
 }
 
 // First returns the findings of s that are visible initially.
 func (o overview) First(s glance.Section) findingRows {
-	return o.rows(s, s.Findings[:min(len(s.Findings), visibleFindings)])
+	rows := o.Rows(s)
+	return o.rows(s, rows[:min(len(rows), visibleFindings)])
 }
 
 // Rest returns the findings of s that are collapsed initially.
 func (o overview) Rest(s glance.Section) findingRows {
-	return o.rows(s, s.Findings[min(len(s.Findings), visibleFindings):])
+	rows := o.Rows(s)
+	return o.rows(s, rows[min(len(rows), visibleFindings):])
 }
 
-func (o overview) rows(s glance.Section, rows []spec.Finding) findingRows {
+// Unnamed returns the number of objects that are worth reporting, but that no row of s names.
+func (o overview) Unnamed(s glance.Section) int { return s.Left(glance.Named(o.Rows(s))) }
+
+func (o overview) rows(s glance.Section, rows []glance.Row) findingRows {
 	return findingRows{s, rows, slices.Contains(o.Kinds, pages.Kind(s.Title))}
 }
 

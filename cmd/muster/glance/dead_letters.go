@@ -6,7 +6,10 @@ import (
 	"muster/runtime/spec"
 )
 
-const deadListCommand = "muster dead list"
+const (
+	deadTitle       = "dead triggers"
+	deadListCommand = "muster dead list"
+)
 
 // deadTriggers builds the "dead triggers" section of the summary that `muster status` shows. A
 // trigger is an asynchronous request; one that fails permanently is moved to a dead-letter stream.

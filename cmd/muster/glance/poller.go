@@ -95,7 +95,7 @@ func Open(dial func(...nats.Option) (*nats.Conn, error), name string, fns []spec
 	}
 	// Dead triggers are queued requests that failed permanently and were moved to a dead-letter
 	// stream.
-	e.addSurveySection("dead triggers", deadListCommand, (*survey).deadTriggers)
+	e.addSurveySection(deadTitle, deadListCommand, (*survey).deadTriggers)
 	e.addSurveySection(storageTitle, streamReportCommand, (*survey).storage)
 	return e, nil
 }

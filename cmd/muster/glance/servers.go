@@ -66,7 +66,7 @@ func (s *survey) servers() (sum spec.Summary, err error) {
 		addStreamFinding([]string{name}, "consumer limit", spec.Wrong, "it will refuse further watches, such as those of hives; raise the limit: nats stream edit "+name+" --max-consumers 1000000")
 	}
 	if c.SlowVersion != "" {
-		addStreamFinding([]string{"nats-server " + c.SlowVersion}, "slow", spec.UnderWay, "a cluster stores changes several times faster from "+health.FastRelease+" on; upgrade all servers")
+		addStreamFinding([]string{"nats-server " + c.SlowVersion}, "slow", spec.UnderWay, "a cluster stores changes several times faster from "+health.FastRelease+" on; upgrade the servers, one at a time")
 	}
 	addStreamFinding(c.Unavailable, stateUnavailable, spec.Wrong, "no leader responds: JetStream is disabled, is electing a leader, or has lost its quorum")
 	addStreamFinding(c.Unreplicated, "one copy", spec.UnderWay, "not replicated; use nats stream edit --replicas 3, and muster serve --replicas 3")

@@ -76,7 +76,7 @@ func isAccountQuota(q health.Quota) bool { return strings.HasPrefix(q.Scope, hea
 func remedy(q health.Quota) string {
 	switch {
 	case q.Scope == health.ScopeServer:
-		return "raise max_file_store, which for muster server is --max-file-store"
+		return "if the disk has room, raise max_file_store, which for muster server is --max-file-store"
 	case isAccountQuota(q):
 		return "raise the account's JetStream limit"
 	}

@@ -143,12 +143,25 @@ func StateLabel(state string) string {
 	return state
 }
 
+// causesFirst lists the sections so that a fault in one may explain the faults in those after it.
+var causesFirst = []string{serversTitle, storageTitle, replicasTitle, "hives", "racks", appsTitle, "functions", "rollouts", "services", deadTitle}
+
+// causeRank orders the sections that need attention. The others keep their order.
+func (s Section) causeRank() int {
+	if s.Grade != spec.Wrong {
+		return 0
+	} else if i := slices.Index(causesFirst, s.Title); i >= 0 {
+		return i
+	}
+	return len(causesFirst)
+}
+
 // newPicture returns a Picture with a copy of sections, sorted worst first. outage is nil unless
 // NATS is unreachable.
 func newPicture(sections []Section, outage *Blind, now time.Time) Picture {
 	sections = slices.Clone(sections)
 	slices.SortStableFunc(sections, func(a, b Section) int {
-		return cmp.Or(compareGrades(a.Grade, b.Grade), compareGrades(a.lastKnownGrade(), b.lastKnownGrade()))
+		return cmp.Or(compareGrades(a.Grade, b.Grade), compareGrades(a.lastKnownGrade(), b.lastKnownGrade()), cmp.Compare(a.causeRank(), b.causeRank()))
 	})
 	return Picture{At: now, Grade: sections[0].Grade, Blind: outage, Sections: sections}
 }

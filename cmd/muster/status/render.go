@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -56,7 +57,8 @@ func render(p glance.Picture, s screen.Screen, findingsLimit int) string {
 		if b := section.Blind; b != nil && p.Blind == nil {
 			out.writeTable(indent, []screen.Cell{{Text: "unknown since " + glance.Clock(b.Since) + ": " + b.Why, Tone: screen.Warn}})
 		}
-		out.writeFindings(section, min(findingsLimit, len(section.Findings)))
+		rows := p.Rows(section)
+		out.writeFindings(section, rows[:min(findingsLimit, len(rows))])
 	}
 	return out.String()
 }
@@ -80,36 +82,45 @@ func (p *page) writeCounts(s glance.Section) {
 	for _, c := range s.Counts {
 		counts = append(counts, fmt.Sprintf("%d %s", c.N, glance.StateLabel(c.State)))
 	}
-	text, tone := strings.Join(counts, ", "), toneByGrade[s.Grade]
-	if text == "" {
-		text, tone = "none", screen.Plain
-	}
+	text := cmp.Or(strings.Join(counts, ", "), "none")
 	if s.AsOf.IsZero() { // the section was never refreshed successfully
 		text = "not known"
 	} else if s.Blind != nil {
 		text += " (" + screen.Ago(p.now.Sub(s.AsOf)) + ")"
 	}
-	p.writeTable("", []screen.Cell{{Text: fmt.Sprintf("%-13s", s.Title), Tone: screen.Strong}, {Text: text, Tone: tone}})
+	// Each count gets its own colour after the layout, unless it was split across lines.
+	rest := p.screen.Table(nil, [][]screen.Cell{{{Text: fmt.Sprintf("%-13s", s.Title), Tone: screen.Strong}, {Text: text}}})
+	for i, count := range counts {
+		if before, after, found := strings.Cut(rest, " "+count); found {
+			p.WriteString(before + " " + p.screen.Paint(toneByGrade[s.Shown(s.Counts[i].Grade)], count))
+			rest = after
+		}
+	}
+	p.WriteString(rest)
 }
 
-// writeFindings writes the first n findings of s, followed by the command that shows details of the
+// writeFindings writes some findings of s, followed by the command that shows details of the
 // first finding and, if any were omitted, the command that lists them all. If the two commands are
 // the same, only the second is printed.
-func (p *page) writeFindings(s glance.Section, n int) {
-	if n == 0 {
+func (p *page) writeFindings(s glance.Section, findings []glance.Row) {
+	if len(findings) == 0 {
 		return
 	}
 	var rows [][]screen.Cell
-	for _, f := range s.Findings[:n] {
+	for _, f := range findings {
+		names := strings.Join(f.Names, ", ")
+		if f.Cut {
+			names += ", …"
+		}
 		state := glance.StateLabel(f.State)
 		if !f.Since.IsZero() {
 			state += " " + screen.Age(s.AsOf.Sub(f.Since)) // how long the object has been in this state
 		}
 		// Shown replaces the grade with glance.Unknown while the section is out of date.
-		rows = append(rows, []screen.Cell{{Text: f.Name}, {Text: state, Tone: toneByGrade[s.Shown(f.Grade)]}, {Text: f.Detail}})
+		rows = append(rows, []screen.Cell{{Text: names}, {Text: state, Tone: toneByGrade[s.Shown(f.Grade)]}, {Text: f.Detail}})
 	}
 	p.writeTable(indent, rows...)
-	omitted := s.Left(n) // objects worth reporting beyond the first n
+	omitted := s.Left(glance.Named(findings))
 	if command := s.Findings[0].More; omitted == 0 || command != s.More {
 		p.writeTable(indent, []screen.Cell{{Text: "see: " + command, Tone: screen.Faint}})
 	}

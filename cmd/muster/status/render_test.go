@@ -19,7 +19,7 @@ func thousandOutOfSync() glance.Picture {
 	hives := glance.Section{Title: "hives", Grade: spec.Wrong, AsOf: now, More: "list", Counts: []spec.Count{{State: "off", N: 1000, Grade: spec.Wrong}}}
 	for i := range spec.FindingsMax {
 		hives.Findings = append(hives.Findings, spec.Finding{
-			Name: fmt.Sprint("h", i), State: "off", Grade: spec.Wrong, Since: now.Add(-time.Hour), Detail: "\x1b[2J" + strings.Repeat("満杯 full\n", 12), More: "show",
+			Name: fmt.Sprint("h", i), State: "off", Grade: spec.Wrong, Since: now.Add(-time.Hour), Detail: fmt.Sprint("\x1b[2J", i) + strings.Repeat("満杯 full\n", 12), More: "show",
 		})
 	}
 	return glance.Picture{At: now, Grade: spec.Wrong, Sections: []glance.Section{hives, {Title: "racks", Grade: spec.Well, AsOf: now}}}
@@ -65,5 +65,39 @@ func TestPrint_TranslatesOffOnlyInTables(t *testing.T) {
 	}
 	if got := object.String(); strings.Count(got, `"state":"off"`) != 1+spec.FindingsMax || strings.Contains(got, "out of sync") {
 		t.Errorf("JSON: %s", got)
+	}
+}
+
+func TestText_EachCountHasItsOwnColour(t *testing.T) {
+	p, s := thousandOutOfSync(), screen.Screen{Colour: true}
+	p.Sections[0].Counts = append(p.Sections[0].Counts, spec.Count{State: "in sync", N: 7, Grade: spec.Well})
+	if got := render(p, s, 1); !strings.Contains(got, s.Paint(screen.Bad, "1000 out of sync")+", "+s.Paint(screen.Good, "7 in sync")) {
+		t.Errorf("%q", got)
+	}
+}
+
+func TestText_ShowsEachFailureOnce(t *testing.T) {
+	p := thousandOutOfSync()
+	hives := &p.Sections[0]
+	for i := range hives.Findings {
+		hives.Findings[i].Parts = &[]spec.Part{{Agent: "api", Text: "no db"}, {Agent: "cron", Text: "no db"}}
+	}
+	hives.Findings[1].Parts = &[]spec.Part{{Agent: "api", Text: "disk full"}}
+	hives.Findings[2].Since = p.At
+	p.Sections[1] = glance.Section{Title: "apps", AsOf: p.At, Findings: []spec.Finding{{Name: "api", State: "down", Detail: "h0: no db", More: "show"}}}
+	const want = `Hives need attention.
+
+hives          1000 out of sync
+  h0, h3, h4, h5, …  out of sync 60 min  api: see apps; cron: no db
+  h1                 out of sync 60 min  api: disk full
+  h2                 out of sync 0 s     api: see apps; cron: no db
+  see: show
+  and 994 more: list
+apps           none
+  api  down  h0: no db
+  see: show
+`
+	if got := render(p, screen.Screen{}, maxFindings); got != want {
+		t.Errorf("got:\n%s", got)
 	}
 }

@@ -2,6 +2,7 @@ package census
 
 import (
 	"fmt"
+	"reflect"
 	"testing"
 )
 
@@ -22,7 +23,7 @@ func FuzzGist(f *testing.F) {
 	f.Fuzz(func(t *testing.T, at, fault string) {
 		a, b := report(first, fault+first), report(at, fault+first)
 		for _, b := range [][]byte{b, report(at, fault+at)} {
-			if contentHash(a) == contentHash(b) && *decodeReport(a) != *decodeReport(b) {
+			if contentHash(a) == contentHash(b) && !reflect.DeepEqual(decodeReport(a), decodeReport(b)) {
 				t.Errorf("different reports have the same hash:\n%s\n%s", a, b)
 			}
 		}

@@ -3,6 +3,7 @@ package census
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,6 +32,9 @@ func (a Rank) compare(b Rank) int {
 	return cmp.Or(strings.Compare(a.status, b.status), cmp.Compare(a.since, b.since), strings.Compare(a.name, b.name))
 }
 
+// BeforeSilent returns the cursor of the page that starts with the first silent hive.
+func BeforeSilent() string { return Rank{wire.HiveOff, math.MaxInt64, "z"}.String() }
+
 // String encodes the rank as a page cursor, for the "next" field of a reply.
 func (a Rank) String() string { return fmt.Sprintf("%s.%d.%s", a.status, a.since, a.name) }
 
@@ -58,7 +62,7 @@ type Page struct {
 }
 
 // replyOverhead is the maximum size in bytes of an encoded reply without its listed hives.
-const replyOverhead = 440
+const replyOverhead = 490
 
 // Fleet returns the status of the selected hives as of time at. at must come from the NATS server's
 // clock, because it is compared with the timestamps of stored reports.
@@ -121,6 +125,10 @@ func (h *hive) count(f *wire.Fleet, now int64, corruptLabels bool) (r Rank, list
 	switch kind {
 	case wire.NoticeRunningUndeclared:
 		f.RunningUndeclared++
+	case wire.NoticeCrashing:
+		f.Crashing++
+	case wire.NoticeDataAtRisk:
+		f.DataAtRisk++
 	case wire.NoticeWarning:
 		f.Warnings++
 	case wire.NoticeUndeclared:

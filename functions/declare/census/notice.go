@@ -2,6 +2,7 @@ package census
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 
@@ -13,7 +14,8 @@ import (
 
 // A notice is a finding about a hive (a managed host) that is neither out of sync nor silent
 // (without a recent report), but that an operator should still see: the hive runs agents
-// (workloads) that are not in its declaration (desired state), an agent has a warning, or the hive
+// (workloads) that are not in its declaration (desired state), an agent keeps crashing, may have lost
+// data or has a warning, or the hive
 // reports without having a declaration (h.revision is 0).
 
 // notice returns the kind of notice for a hive that is in sync or has no declaration, or "" if
@@ -23,11 +25,15 @@ func (h *hive) notice(now int64) string {
 	if h.syncInput(now).Check() == insync.Silent {
 		return ""
 	}
-	switch h.compareAgents(); { // sets h.report.hasUndeclared and hasWarning
+	switch h.compareAgents(); { // sets the flags of h.report
 	case h.report.hasUndeclared:
 		return wire.NoticeRunningUndeclared
 	case h.revision == 0:
 		return wire.NoticeUndeclared
+	case h.report.hasCrashing:
+		return wire.NoticeCrashing
+	case h.report.hasDataAtRisk:
+		return wire.NoticeDataAtRisk
 	case h.report.hasWarning:
 		return wire.NoticeWarning
 	}
@@ -35,7 +41,7 @@ func (h *hive) notice(now int64) string {
 }
 
 // noticeOrder lists the kinds of notice, the most urgent first.
-var noticeOrder = []string{wire.NoticeRunningUndeclared, wire.NoticeWarning, wire.NoticeUndeclared}
+var noticeOrder = []string{wire.NoticeRunningUndeclared, wire.NoticeCrashing, wire.NoticeDataAtRisk, wire.NoticeWarning, wire.NoticeUndeclared}
 
 // noticeRank returns the sort key and page cursor of a notice in the list of hives that need
 // attention. A Rank is a status, the time since which the hive has had it, and the hive's name.
@@ -63,10 +69,11 @@ func (h *hive) undeclaredAgents(yield func(packed.Reported) bool) {
 	}
 }
 
-// warnedAgents yields the declared agents that are reported with a warning.
-func (h *hive) warnedAgents(yield func(packed.Reported) bool) {
-	for _, got := range h.agentPairs { // each declared agent, with its entry in the report
-		if got.Warning != "" && !yield(got) {
+// agentsNeedingAttention yields each declared agent that keeps crashing or may have lost data, with
+// the description.
+func (h *hive) agentsNeedingAttention(yield func(name, text string) bool) {
+	for want := range h.agentPairs {
+		if why, found := h.report.attention[want.Name]; found && !yield(want.Name, why.Text) {
 			return
 		}
 	}
@@ -74,23 +81,30 @@ func (h *hive) warnedAgents(yield func(packed.Reported) bool) {
 
 // noticeLine returns the hive's entry in [wire.Fleet.Notices]. The hive must have a notice.
 func (h *hive) noticeLine(now int64) wire.FleetNotice {
-	n := wire.FleetNotice{Hive: h.name, Why: h.notice(now), Agents: []string{}}
-	agents := h.undeclaredAgents
+	n, agents := wire.FleetNotice{Hive: h.name, Why: h.notice(now)}, byAgent{}
 	switch {
 	case !h.report.readable:
 		n.Warning = "the hive has no declaration, and its report cannot be read"
 	case h.revision == 0:
 		n.Warning = "the hive reports but has no declaration"
-	case n.Why == wire.NoticeRunningUndeclared:
-		n.Warning = "running but not declared"
-	default:
-		agents = h.warnedAgents
 	}
-	for a := range agents {
-		n.Agents, n.Warning = append(n.Agents, truncate(a.Name)), cmp.Or(n.Warning, a.Warning)
-		if len(n.Agents) == wire.FleetAgentsMax {
-			break
+	if n.Why == wire.NoticeWarning {
+		for _, got := range h.agentPairs {
+			if got.Warning != "" {
+				agents.add(got.Name, got.Warning)
+			}
 		}
+	} else {
+		for name, text := range h.agentsNeedingAttention {
+			agents.add(name, text)
+		}
+		for a := range h.undeclaredAgents {
+			agents.add(a.Name, cmp.Or(n.Warning, "running but not declared"))
+		}
+	}
+	n.Agents, n.Warning = slices.AppendSeq([]string{}, maps.Keys(agents)), cmp.Or(n.Warning, agents.String())
+	if slices.Sort(n.Agents); len(agents) > 0 {
+		n.ByAgent = agents
 	}
 	return n
 }

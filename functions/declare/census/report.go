@@ -19,18 +19,21 @@ import (
 // report of a hive (a managed host). A report gives the observed state of the hive's agents
 // (workloads). An agent is out of sync if that state differs from the desired one.
 type report struct {
-	storedAt        int64             // when the report was stored in NATS, in Unix ns
-	hash            uint64            // see contentHash
-	appliedRevision uint64            // revision of the declaration (desired state) that the hive was applying
-	agents          packed.Report     // all reported agents, encoded in one string
-	problem         string            // hive-wide error; "" for none
-	release         diagnosis.Release // features that the hive's software version lacks
-	readable        bool              // false if the report cannot be decoded
+	storedAt        int64                          // when the report was stored in NATS, in Unix ns
+	hash            uint64                         // see contentHash
+	appliedRevision uint64                         // revision of the declaration (desired state) that the hive was applying
+	agents          packed.Report                  // all reported agents, encoded in one string
+	attention       map[string]diagnosis.Attention // by agent; nil for nearly all hives
+	problem         string                         // hive-wide error; "" for none
+	release         diagnosis.Release              // features that the hive's software version lacks
+	readable        bool                           // false if the report cannot be decoded
 
 	// The remaining fields cache the result of comparing the report with the declaration.
 	compared       bool  // the fields below are valid
 	outOfSync      bool  // a declared agent is out of sync
 	hasUndeclared  bool  // an agent that is not declared may be running
+	hasCrashing    bool  // a declared agent keeps crashing
+	hasDataAtRisk  bool  // a declared agent may have lost data
 	hasWarning     bool  // the hive reports a warning for a declared agent
 	outOfSyncSince int64 // earliest state change of an out-of-sync agent, in Unix ns; 0 if unknown
 }
@@ -59,6 +62,7 @@ func decodeReport(value []byte) *report {
 		return &report{}
 	}
 	agents := make([]byte, 0, 1024)
+	var attention map[string]diagnosis.Attention
 	for _, name := range slices.Sorted(maps.Keys(decoded.Agents)) {
 		a := decoded.Agents[name]
 		agent := packed.Reported{Name: name, Warning: truncate(a.Warning)}
@@ -69,9 +73,15 @@ func decodeReport(value []byte) *report {
 			agent.Since = a.Since.UnixNano()
 		}
 		agents = agent.Append(agents)
+		if why := diagnosis.AttentionOf(a.Observed); why.Kind != "" {
+			if attention == nil {
+				attention = map[string]diagnosis.Attention{}
+			}
+			attention[name] = diagnosis.Attention{Kind: why.Kind, Text: truncate(why.Text), Notice: truncate(why.Notice)}
+		}
 	}
 	return &report{
-		appliedRevision: decoded.WantedRevision, agents: packed.Report(agents), problem: truncate(decoded.Problem),
+		appliedRevision: decoded.WantedRevision, agents: packed.Report(agents), attention: attention, problem: truncate(decoded.Problem),
 		release: diagnosis.ReleaseOf(&decoded), readable: true,
 	}
 }

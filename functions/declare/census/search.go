@@ -52,8 +52,16 @@ func (h *hive) found(now int64) wire.HiveFound {
 			f.Error = h.fleetLine(result).Error
 		}
 	}
-	if f.Error == "" && h.notice(now) == wire.NoticeRunningUndeclared {
-		f.Error = "it runs agents that are not declared"
+	if f.Error == "" {
+		switch h.notice(now) {
+		case wire.NoticeRunningUndeclared:
+			f.Error = "it runs agents that are not declared"
+		case wire.NoticeCrashing, wire.NoticeDataAtRisk:
+			n := h.noticeLine(now)
+			if f.Error = n.Warning; !strings.HasPrefix(f.Error, n.Agents[0]+": ") {
+				f.Error = truncate(strings.Join(n.Agents, ", ") + ": " + n.Warning)
+			}
+		}
 	}
 	return f
 }

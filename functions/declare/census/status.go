@@ -64,7 +64,8 @@ func (h *hive) compareAgents() {
 	if r.compared {
 		return
 	}
-	r.compared, r.outOfSync, r.outOfSyncSince, r.hasUndeclared, r.hasWarning = true, false, 0, false, false
+	r.compared, r.outOfSync, r.outOfSyncSince = true, false, 0
+	r.hasUndeclared, r.hasCrashing, r.hasDataAtRisk, r.hasWarning = false, false, false, false
 	for _, got := range h.outOfSyncAgents {
 		if r.outOfSync = true; got.Since != 0 && (r.outOfSyncSince == 0 || got.Since < r.outOfSyncSince) {
 			r.outOfSyncSince = got.Since
@@ -73,8 +74,11 @@ func (h *hive) compareAgents() {
 	for range h.undeclaredAgents {
 		r.hasUndeclared = true
 	}
-	for range h.warnedAgents {
-		r.hasWarning = true
+	for want, got := range h.agentPairs {
+		kind := r.attention[want.Name].Kind
+		r.hasCrashing = r.hasCrashing || kind == wire.NoticeCrashing
+		r.hasDataAtRisk = r.hasDataAtRisk || kind == wire.NoticeDataAtRisk
+		r.hasWarning = r.hasWarning || got.Warning != ""
 	}
 }
 
@@ -118,21 +122,36 @@ func (h *hive) fleetLine(v syncStatus) wire.FleetLine {
 	case h.report == nil:
 		l.Error = "the hive has never reported"
 	case v.status == wire.HiveOff:
-		reported, derived := h.report.problem, ""
-		if h.report.appliedRevision != h.revision {
-			derived = fmt.Sprintf("the hive last reported on revision %d; its declaration is at revision %d", h.report.appliedRevision, h.revision)
-		}
-		for want, got := range h.outOfSyncAgents {
-			if len(l.Agents) < wire.FleetAgentsMax {
-				l.Agents = append(l.Agents, truncate(want.Name))
-			}
-			if reported = cmp.Or(reported, got.Error); derived == "" {
-				derived = describeMismatch(want, got)
-			}
-		}
-		l.Error = truncate(cmp.Or(reported, derived))
+		h.describeAgents(&l)
 	}
 	return l
+}
+
+// describeAgents fills in the agents and errors of a hive that is out of sync.
+func (h *hive) describeAgents(l *wire.FleetLine) {
+	r, behind := h.report, ""
+	if r.appliedRevision != h.revision {
+		behind = fmt.Sprintf("the hive last reported on revision %d; its declaration is at revision %d", r.appliedRevision, h.revision)
+	}
+	faults := byAgent{}
+	for want, got := range h.outOfSyncAgents {
+		if !faults.add(want.Name, cmp.Or(got.Error, behind, describeMismatch(want, got))) {
+			break
+		}
+		l.Agents = append(l.Agents, truncate(want.Name))
+	}
+	l.Problem, l.Error = r.problem, cmp.Or(r.problem, faults.String(), behind)
+	for name, text := range h.agentsNeedingAttention {
+		// The error of an agent that is down already describes its crash.
+		if fault, isListed := faults[name]; !isListed {
+			faults.add(name, text)
+		} else if notice := r.attention[name].Notice; notice != "" {
+			faults[name] = notice + "; " + fault
+		}
+	}
+	if len(faults) > 0 {
+		l.ByAgent = faults
+	}
 }
 
 // describeMismatch explains how an out-of-sync agent differs from its declaration.

@@ -35,8 +35,16 @@ func (n node) tone() screen.Tone {
 	// "running_undeclared" those that run workloads missing from their desired state. "why" says
 	// which problem a listed host has.
 	case n.isField("error", "error_code", "last_error", "fatal_errors", "problem", "problems", "why", "stale", "off", "silent", "failed",
-		"running_undeclared"), n.isField("notice") && n.text() == wire.NoticeRunningUndeclared:
+		"running_undeclared", "crashing", "data_at_risk", "needs_attention"):
 		return screen.Bad
+	// "notice" is the kind of a hive's notice, or the text of an agent's.
+	case n.isField("notice") && n.text() != wire.NoticeWarning && n.text() != wire.NoticeUndeclared:
+		return screen.Bad
+	case n.isField("crashes"):
+		if crashes, _ := strconv.Atoi(n.text()); crashes >= wire.CrashLimit {
+			return screen.Bad
+		}
+		return screen.Warn
 	// Warnings. "from_store" marks a host that runs from its cached desired state, "undeclared"
 	// marks hosts or workloads that have no desired state, and "expunged" lists the servers removed
 	// from a rack. "left_alone" counts the hosts that a rollout skipped, and "left" lists the

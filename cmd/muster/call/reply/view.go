@@ -177,7 +177,7 @@ func (v View) columns(items []node) []node {
 			hasValue[field.name] = hasValue[field.name] || v.formatValue(field) != ""
 			switch {
 			case seen[field.name]:
-			case field.isField("error_code", "error", "warning", "message", "config"):
+			case field.isField("error_code", "error", "last_exit", "warning", "message", "config"):
 				last = append(last, field)
 			default:
 				first = append(first, field)

@@ -28,7 +28,7 @@ func appHiveGrade(state string) spec.Grade {
 	switch state {
 	case wire.AppHiveHealthy:
 		return spec.Well
-	case wire.AppHivePending, wire.AppHiveUnselected, wire.AppHiveDestroyed:
+	case wire.AppHivePending, wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed:
 		return spec.UnderWay
 	}
 	return spec.Wrong
@@ -54,7 +54,7 @@ func loadApps(ctx context.Context, src Source, r Route) (Page, error) {
 	s := newList(r, list.Next, "app", "state", "version", "healthy hives", "detail")
 	for _, l := range list.Apps {
 		grade := appGrade(l)
-		s.addRow(link(apps, l.App), badge(l.State, grade), version(l.Version), progress(Bar{"healthy hives", l.Healthy, l.Hives, grade}), text(l.Message))
+		s.addRow(link(apps, l.App), badge(l.State, grade), version(l.Version), progress(ratioBar("healthy hives", l.Healthy, l.Hives, grade)), text(l.Message))
 	}
 	return Page{Sections: []Section{s}}, nil
 }
@@ -84,7 +84,7 @@ func loadApp(ctx context.Context, src Source, r Route) (Page, error) {
 }
 
 func appSummary(status wire.AppStatus) Section {
-	s := Section{Title: "summary", Bars: []Bar{{"healthy hives", status.Healthy, status.Hives, appGrade(status.AppLine)}}}
+	s := Section{Title: "summary", Bars: []Bar{ratioBar("healthy hives", status.Healthy, status.Hives, appGrade(status.AppLine))}}
 	s.addFact("state", badge(status.State, appGrade(status.AppLine)))
 	s.addFact("newest version", version(status.Version))
 	s.addFact("last good version", version(status.Good))

@@ -16,6 +16,9 @@ import (
 	"muster/wire"
 )
 
+// needsAttention is displayed for a hive or an agent whose fault does not put it out of sync.
+const needsAttention = "needs attention"
+
 func hiveGrade(state string) spec.Grade {
 	switch state {
 	case wire.HiveInSync:
@@ -47,11 +50,11 @@ func loadHives(ctx context.Context, src Source, r Route) (Page, error) {
 	}
 	s := newList(r, found.Next, "hive", "state", "agents", "labels", "problem")
 	for _, h := range found.Hives {
-		grade := hiveGrade(h.State)
-		if h.Error != "" {
-			grade = spec.Wrong
+		state := badge(h.State, hiveGrade(h.State))
+		if h.Error != "" && hiveGrade(h.State) != spec.Wrong {
+			state = append(state, badge(needsAttention, spec.Wrong)...)
 		}
-		s.addRow(link(hives, h.Hive), badge(h.State, grade), number(h.Agents), labelLinks(h.Labels), text(h.Error))
+		s.addRow(link(hives, h.Hive), state, number(h.Agents), labelLinks(h.Labels), text(h.Error))
 	}
 	state := fmt.Sprintf("%d in total", found.Total)
 	if r.nameFilter != "" || r.labelFilter != "" {
@@ -168,6 +171,8 @@ func declaredHive(status wire.HiveStatus, found *wire.HiveFound) Page {
 	p.State, p.Grade = stateLabel(p.State), hiveGrade(p.State)
 	if n := len(status.Undeclared); n > 0 && status.InSync {
 		p.State, p.Grade = "runs "+screen.Count(n, "undeclared agent"), spec.Wrong
+	} else if len(status.NeedsAttention) > 0 && status.InSync {
+		p.State, p.Grade, p.Message = needsAttention, spec.Wrong, "Crashes or a risk to data: "+truncate(strings.Join(status.NeedsAttention, ", "), maxTextLen)
 	}
 	if status.AgeMS != nil {
 		reported = lastReport(*status.AgeMS)
@@ -188,21 +193,19 @@ func declaredHive(status wire.HiveStatus, found *wire.HiveFound) Page {
 func agentsSection(status wire.HiveStatus, declaration wire.Declaration) Section {
 	s := Section{
 		Title: "agents", Empty: "The hive has no agents.",
-		Columns: []string{"agent", "desired", "reported", "since", "restarts", "problem", "config"},
+		Columns: []string{"agent", "state", "desired", "reported", "since", "restarts", "problem", "config"},
 	}
 	for _, name := range status.Undeclared {
-		s.addRow(text(name), nil, badge("undeclared", spec.Wrong), nil, nil, text("the agent runs, but is not declared"), nil)
+		s.addRow(text(name), badge("undeclared", spec.Wrong), nil, nil, nil, nil, text("the agent runs, but is not declared"), nil)
 	}
-	rank := map[bool]int{false: 0, true: 1}
-	for _, name := range slices.SortedFunc(maps.Keys(status.Agents), func(a, b string) int {
-		return cmp.Or(rank[status.Agents[a].InSync]-rank[status.Agents[b].InSync], strings.Compare(a, b))
-	}) {
-		a, grade := status.Agents[name], spec.Wrong
-		if status.Stale {
-			grade = glance.Unknown
-		} else if a.InSync {
-			grade = spec.Well
+	rank := func(name string) int {
+		if status.Agents[name].InSync && !slices.Contains(status.NeedsAttention, name) {
+			return 1
 		}
+		return 0
+	}
+	for _, name := range slices.SortedFunc(maps.Keys(status.Agents), func(a, b string) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a, b)) }) {
+		a := status.Agents[name]
 		var since, restarts Cell
 		if a.Observed != nil && a.Reported != wire.StateUnknown && a.Since != nil {
 			since = ago(*a.Since)
@@ -210,9 +213,34 @@ func agentsSection(status wire.HiveStatus, declaration wire.Declaration) Section
 		if a.Observed != nil && status.AgeMS != nil {
 			restarts = number(a.Restarts)
 		}
-		s.addRow(text(name), text(string(a.Wanted)), badge(string(a.Reported), grade), since, restarts,
-			lines(a.Error, a.Warning), config("config-"+name, declaration.Agents[name].Config))
+		observed := cmp.Or(a.Observed, &wire.Observed{})
+		s.addRow(text(name), agentState(status, name), text(string(a.Wanted)), text(string(a.Reported)), since, restarts,
+			lines(a.Error, observed.Notice, describeCrashes(observed), a.Warning), config("config-"+name, declaration.Agents[name].Config))
 	}
 	s.limitRows(len(s.Rows), "muster declare status "+status.Hive)
 	return s
+}
+
+func agentState(status wire.HiveStatus, name string) Cell {
+	switch {
+	case status.Stale:
+		return badge("unknown", glance.Unknown)
+	case !status.Agents[name].InSync:
+		return badge(wire.HiveOff, spec.Wrong)
+	case slices.Contains(status.NeedsAttention, name):
+		return badge(needsAttention, spec.Wrong)
+	}
+	return badge(wire.HiveInSync, spec.Well)
+}
+
+// describeCrashes returns "" for an agent that has not crashed.
+func describeCrashes(o *wire.Observed) string {
+	var parts []string
+	if o.Crashes > 1 {
+		parts = append(parts, fmt.Sprintf("%d crashes in %.0f min", o.Crashes, wire.CrashWindow.Minutes()))
+	}
+	if o.LastExit != "" {
+		parts = append(parts, "last exit: "+o.LastExit)
+	}
+	return strings.Join(parts, "; ")
 }

@@ -65,6 +65,18 @@ type Bar struct {
 	Grade       spec.Grade
 }
 
+// ratioBar returns a bar for a part of an object with the given grade. A full bar is good news,
+// whatever else is wrong with the object.
+func ratioBar(label string, done, total int, object spec.Grade) Bar {
+	switch {
+	case total > 0 && done >= total:
+		object = spec.Well
+	case object == spec.Well:
+		object = spec.UnderWay
+	}
+	return Bar{label, done, total, object}
+}
+
 // Cell is a sequence of spans.
 type Cell []Span
 

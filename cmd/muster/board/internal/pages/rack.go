@@ -38,7 +38,7 @@ func loadRacks(ctx context.Context, src Source, r Route) (Page, error) {
 				done++
 			}
 		}
-		return []Cell{link(racks, l.Rack), badge(state, grade), progress(Bar{"stages done", done, len(bars), grade}), text(rack.problem())}, nil
+		return []Cell{link(racks, l.Rack), badge(state, grade), progress(ratioBar("stages done", done, len(bars), grade)), text(rack.problem())}, nil
 	})
 	if err != nil {
 		return Page{}, err

@@ -36,7 +36,7 @@ func loadRollouts(ctx context.Context, src Source, r Route) (Page, error) {
 			continue
 		}
 		grade := rolloutGrade(l.State, l.Done, l.Hives)
-		s.addRow(link(rollouts, l.Rollout), badge(string(l.State), grade), progress(Bar{"hives done", l.Done, l.Hives, grade}))
+		s.addRow(link(rollouts, l.Rollout), badge(string(l.State), grade), progress(ratioBar("hives done", l.Done, l.Hives, grade)))
 	}
 	return Page{Sections: []Section{s}}, nil
 }
