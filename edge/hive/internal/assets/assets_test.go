@@ -34,6 +34,7 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	store := t.TempDir()
 	f := &fixture{Cache: CacheOf(store, "web", filepath.Join(store, "agents", "web"), &Digests{}), t: t, stored: map[string][]byte{}}
+	f.must(os.MkdirAll(f.workDir, 0o700))
 	f.source = NewSource("h1", func(_ context.Context, subject string, _, reply any) error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -149,6 +150,15 @@ func TestVersions(t *testing.T) {
 	}
 	f.install(agentconfig.Spec{}, "")
 	f.expectFiles("mine 600 data")
+}
+
+func TestStage_DoesNotHideALostDirectory(t *testing.T) {
+	f := newFixture(t)
+	f.must(os.Remove(f.workDir))
+	f.must(f.stage(f.spec(`"files":{"a":{"text":"a"}}`)))
+	if _, err := os.Stat(f.workDir); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the agent's directory: %v", err)
+	}
 }
 
 func TestDownloadResumes(t *testing.T) {
