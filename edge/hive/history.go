@@ -36,17 +36,25 @@ type pastRevision struct {
 // confirms reports whether an agent's "replaces" value was written by a create request in this
 // bucket. r is the first entry at or after revision replaces. A create request sets "replaces" to
 // the revision that it overwrites, so r must be exactly that revision and contain the predecessor.
-// There is one exception: if r is newer and the key's history is full, that revision may have been
-// evicted, so the value cannot be checked and is trusted.
 func (r pastRevision) confirms(agent string, replaces uint64) bool {
 	if r.revision != replaces {
-		return r.newerEntries+1 >= store.KeptRevisions
+		return false
 	}
 	agents, err := parseDeclaration(r.record)
 	predecessor, found := agents[agent]
 	// An agent with the same replaces value is the agent itself, not its predecessor.
 	return err == nil && found && predecessor.replaces != replaces
 }
+
+// mayHaveEvicted reports whether the revision replaces may have been dropped from a full history. The
+// value can then be neither confirmed nor refuted.
+func (r pastRevision) mayHaveEvicted(replaces uint64) bool {
+	return r.revision != replaces && r.newerEntries+1 >= store.KeptRevisions
+}
+
+// keptInDoubt is the notice for an agent whose "replaces" value cannot be checked.
+const keptInDoubt = "its data was kept, but may be that of an earlier agent of this name, because the declaration's history is too short to tell; " +
+	"check the data, and only if it is unwanted, destroy the agent and create it again"
 
 // verifyReplacements starts reading the history for the next "replaces" value that h.plan, the
 // hive's state machine, needs to have verified. One read runs at a time. After a failure, the value
@@ -71,7 +79,12 @@ func (h *Hive) verifyReplacements(ctx context.Context) {
 				return
 			}
 			for _, name := range h.plan.verify(replaces, past) {
-				h.Log.Warn(`ignoring "replaces": it was not written by a create in this bucket`, "agent", name, "replaces", replaces)
+				if past.mayHaveEvicted(replaces) {
+					h.Log.Warn(keptInDoubt, "agent", name, "replaces", replaces)
+					h.plan.recordNotice(name, keptInDoubt, h.now())
+				} else {
+					h.Log.Warn(`ignoring "replaces": it was not written by a create in this bucket`, "agent", name, "replaces", replaces)
+				}
 			}
 			h.plan.scheduleReport(h.now())
 		})

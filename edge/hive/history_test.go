@@ -72,7 +72,7 @@ func TestReplaces_IsCheckedAgainstTheHistory(t *testing.T) {
 	}{
 		"created over a tombstone":         {pastRevision{20, declared("a:destroyed"), 1}, "a:destroyed"},
 		"destroyed and created in a write": {pastRevision{20, replacing(2), 1}, "a:destroyed"},
-		"older than the history":           {pastRevision{21, replacing(20), store.KeptRevisions - 1}, "a:destroyed"},
+		"older than the history":           {pastRevision{21, replacing(20), store.KeptRevisions - 1}, ""},
 		"another hive's revision":          {pastRevision{21, replacing(20), 1}, ""},
 		"already there at that revision":   {pastRevision{20, replacing(20), 1}, ""},
 		"no such agent at that revision":   {pastRevision{20, declared("b:up"), 1}, ""},
@@ -108,5 +108,26 @@ func TestHive_IgnoresACopiedReplaces(t *testing.T) {
 
 		b.waitForReport(b.declare("h1", replacing(b.declare("h2", declared("b:up")))), "a:up")
 		h.expectCalls("")
+	})
+}
+
+// The hive is down until the revision that "replaces" names has left the history.
+func TestHive_KeepsDataInDoubt(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.Start(t)
+		b, h := openBuckets(t, node.URL()), run(t, node.URL())
+		last := b.declare("h1", declared("a:up"))
+		b.waitForReport(last, "a:up")
+		h.stop()
+		copied := last + 3
+		for last <= copied+store.KeptRevisions {
+			last = b.declare("h1", replacing(copied))
+		}
+		h = run(t, node.URL())
+		b.waitForReport(last, "a:up")
+		h.expectCalls("a up")
+		if report, err := b.reported.Get(t.Context(), "h1"); err != nil || !strings.Contains(string(report.Value()), `"notice":"its data was kept`) {
+			t.Errorf("the report has no notice: %v", err)
+		}
 	})
 }

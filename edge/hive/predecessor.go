@@ -90,21 +90,21 @@ func (p *plan) nextUnverified() uint64 {
 
 // verify decides whose data is on this host for each agent whose unverified "replaces" has the
 // given value. past is the declaration's first stored revision at or after that value. verify
-// returns the agents for which past does not confirm the value, which must then have been copied
+// returns the agents for which past does not confirm the value, which may then have been copied
 // from another bucket. Their data is retained.
-func (p *plan) verify(replaces uint64, past pastRevision) (copied []string) {
+func (p *plan) verify(replaces uint64, past pastRevision) (retained []string) {
 	for _, a := range p.sorted {
 		if !a.unverified || a.desiredState == "" || a.replaces != replaces {
 			continue
 		}
 		a.unverified = false
 		if p.settle(a, past.confirms(a.name, replaces)); !a.destroyFirst {
-			copied = append(copied, a.name)
+			retained = append(retained, a.name)
 		}
 		p.admit(a)
 		p.resetForNewGoal(a) // clears the agent's errors and backoff if its goal has changed
 	}
-	return copied
+	return retained
 }
 
 // goal returns the state to apply to the agent next, or "" to leave it alone. It is the desired
