@@ -16,14 +16,15 @@ const (
 	Key = "release"
 	// Current is this release's format version. When requests or records gain fields that released
 	// replicas reject or drop, increase Current and add its previous value to the map named older.
-	Current = "3"
+	Current = "4"
 )
 
-// older maps the Key values of format versions 1 and 2 to display names, which include the git
+// older maps the Key values of format versions 1 to 3 to display names, which include the git
 // commit of each release.
 var older = map[string]string{
 	"":  "the first release (81a68dc)",
 	"2": "the second release (a13c4cc)",
+	"3": "the third release (acf60c8)",
 }
 
 // Older returns the display name of the release that a replica's metadata indicates, if that
