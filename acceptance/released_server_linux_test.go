@@ -4,7 +4,7 @@ package acceptance
 
 import "testing"
 
-// A released hive cannot enrol, but works with a context from muster login.
+// Hives of the first two releases cannot enrol, but every hive works with a context from muster login.
 func TestReleased_HiveOnMusterServer(t *testing.T) {
 	eachRelease(t, func(t *testing.T, _, file string) {
 		c := startServerCluster(t, 1)

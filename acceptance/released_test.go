@@ -25,12 +25,12 @@ import (
 )
 
 // The released commits. Programs written against them, and the data they stored, keep working.
-const firstRelease, secondRelease = "81a68dc", "a13c4cc"
+const firstRelease, secondRelease, thirdRelease = "81a68dc", "a13c4cc", "acf60c8"
 
 // eachRelease runs a test with the program of each release.
 func eachRelease(t *testing.T, test func(t *testing.T, release, file string)) {
 	t.Parallel()
-	for _, release := range []string{firstRelease, secondRelease} {
+	for _, release := range []string{firstRelease, secondRelease, thirdRelease} {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
 			test(t, release, buildReleased(t, release))
@@ -40,22 +40,25 @@ func eachRelease(t *testing.T, test func(t *testing.T, release, file string)) {
 
 var building sync.Mutex
 
-// buildReleased builds the program of a release out of this repository's history, once.
-func buildReleased(t *testing.T, released string) string {
+// buildReleased builds the programs of a release from this repository's history, once, and returns the
+// path of its muster. With -trimpath, the build cache serves later runs although the directory differs.
+func buildReleased(t *testing.T, release string) string {
 	t.Helper()
 	building.Lock()
 	defer building.Unlock()
-	dir, file := t.TempDir(), filepath.Join(binaryDir, released)
-	if fileExists(file) {
-		return file
+	out, packages := filepath.Join(binaryDir, release), "./cmd/muster"
+	if release == thirdRelease {
+		packages += " ./acceptance/internal/bank"
 	}
-	script := fmt.Sprintf("git -c safe.directory='*' archive %s | tar -x -C %s && cd %s && go build -o %s ./cmd/muster", released, dir, dir, file)
-	build := exec.Command("bash", "-eo", "pipefail", "-c", script)
-	build.Dir = ".."
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the program of %s (a clone without history has it not): %v\n%s", released, err, out)
+	if !fileExists(out) {
+		script := fmt.Sprintf("git -c safe.directory='*' archive %s | tar -x -C %s && cd %[2]s && go build -ldflags='-s -w' -o %s/ %s", release, t.TempDir(), out, packages)
+		build := exec.Command("bash", "-eo", "pipefail", "-c", script)
+		build.Dir = ".."
+		if out, err := build.CombinedOutput(); err != nil {
+			t.Fatalf("build %s, which needs a clone with history: %v\n%s", release, err, out)
+		}
 	}
-	return file
+	return filepath.Join(out, "muster")
 }
 
 // addedSince takes out the members that replies have got since.
@@ -322,13 +325,18 @@ func releasedUsers(t *testing.T, release, file string) {
 			t.Errorf("listed: %+v", list)
 		}
 	}
+	if release == thirdRelease {
+		useApp(t, operator, reader)
+		useFile(t, operator, reader)
+		useSecret(t, operator, reader)
+	}
 	for _, p := range edges {
 		natstest.Eventually(t, startLimit, p.cmd.Args[1]+" is ready", func() bool { status, _ := fetch(t, p.httpAddress()+"/readyz"); return status == 200 })
 	}
 	for _, p := range replicas {
-		natstest.Eventually(t, startLimit, "ready, and the way to the rest is told", func() bool {
+		natstest.Eventually(t, startLimit, "the replica is ready, and names any missing permissions", func() bool {
 			status, body := p.get("/readyz")
-			return status == 200 && strings.Contains(body, "run muster perms again")
+			return status == 200 && strings.Contains(body, "run muster perms again") == (release != thirdRelease)
 		})
 		if p.signal(syscall.SIGTERM); p.waitExit(startLimit) != 0 {
 			t.Error("a replica does not stop in order")

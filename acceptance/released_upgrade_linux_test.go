@@ -16,15 +16,23 @@ import (
 	"muster/wire"
 )
 
-// releasedFleet is a replica and three hives of the second release, serving v1 of webapp.
+// releasedFleet is a replica and three hives of a release, serving v1 of webapp.
 type releasedFleet struct {
 	*webFleet
 	replica *program
 }
 
-func startReleasedFleet(t *testing.T) releasedFleet {
+// eachReleasedFleet runs a test with a fleet of each release that has rollouts.
+func eachReleasedFleet(t *testing.T, test func(*testing.T, releasedFleet)) {
 	t.Parallel()
-	file := buildReleased(t, secondRelease)
+	for _, release := range []string{secondRelease, thirdRelease} {
+		t.Run(release, func(t *testing.T) { test(t, startReleasedFleet(t, release)) })
+	}
+}
+
+func startReleasedFleet(t *testing.T, release string) releasedFleet {
+	t.Parallel()
+	file := buildReleased(t, release)
 	f := releasedFleet{webFleet: newWebFleet(t, startServers(t, 1)[0].url, 3)}
 	f.replica = launchReleased(t, file, "serve", "--nats", f.url, "--http", "127.0.0.1:0")
 	f.replica.waitReady()
@@ -83,12 +91,16 @@ func terminate(p *program) {
 
 func (h *webHive) upgrade() {
 	terminate(h.process)
+	stopped := time.Now()
 	h.start()
-	natstest.Eventually(h.fleet.t, startLimit, "the upgraded hive reports", func() bool { return len(h.status().Features) > 0 })
+	natstest.Eventually(h.fleet.t, startLimit, "the upgraded hive reports", func() bool { return h.status().ReportedAt.After(stopped) })
 }
 
 func TestReleased_HiveStoreKeepsRunningAgents(t *testing.T) {
-	f := startReleasedFleet(t)
+	eachReleasedFleet(t, hiveStoreKeepsRunningAgents)
+}
+
+func hiveStoreKeepsRunningAgents(t *testing.T, f releasedFleet) {
 	terminate(f.replica)
 	serveProcess(t, f.url)
 	h := f.hives[0]
@@ -119,9 +131,9 @@ func TestReleased_HiveStoreKeepsRunningAgents(t *testing.T) {
 	h.waitServing("")
 }
 
-// A released hive would stop its working process and start a program that is not there.
+// A hive of the second release would stop its working process and start a program that is not there.
 func TestReleased_HiveGetsNoAppWithFiles(t *testing.T) {
-	f := startReleasedFleet(t)
+	f := startReleasedFleet(t, secondRelease)
 	terminate(f.replica)
 	serveProcess(t, f.url)
 	f.hives[0].upgrade()
@@ -144,7 +156,10 @@ func TestReleased_HiveGetsNoAppWithFiles(t *testing.T) {
 }
 
 func TestReleased_RolloutContinuesAfterUpgrade(t *testing.T) {
-	f := startReleasedFleet(t)
+	eachReleasedFleet(t, rolloutContinuesAfterUpgrade)
+}
+
+func rolloutContinuesAfterUpgrade(t *testing.T, f releasedFleet) {
 	f.startRollout("v2", f.plainAgent("v2"), `"steps":["1","100%"],"healthy_for":"2s"`)
 	natstest.Eventually(t, startLimit, "the rollout changes a hive", func() bool {
 		return strings.Contains(fmt.Sprint(f.hives[0].apps(), f.hives[1].apps(), f.hives[2].apps()), "v2")
@@ -169,7 +184,7 @@ func TestReleased_RolloutContinuesAfterUpgrade(t *testing.T) {
 }
 
 func TestReleased_HiveWithoutAFeatureIsSkipped(t *testing.T) {
-	f := startReleasedFleet(t)
+	f := startReleasedFleet(t, secondRelease)
 	terminate(f.replica)
 	serveProcess(t, f.url)
 	f.hives[1].upgrade()
@@ -196,7 +211,10 @@ func TestReleased_HiveWithoutAFeatureIsSkipped(t *testing.T) {
 
 // An older replica neither drives a patch rollout wrongly nor revives a cancelled one.
 func TestReleased_ReplicaBesideNewRollouts(t *testing.T) {
-	f := startReleasedFleet(t)
+	eachReleasedFleet(t, replicaBesideNewRollouts)
+}
+
+func replicaBesideNewRollouts(t *testing.T, f releasedFleet) {
 	current := serveProcess(t, f.url)
 	for _, h := range f.hives {
 		h.upgrade()

@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -27,6 +28,7 @@ type serverCluster struct {
 	hosts  []string // host:port of each node
 	secret string   // file for --secret-file; "" for none
 	nodes  []*program
+	binary string // the muster that runs nodes, hives and commands; "" for the current one
 }
 
 // nodePorts reserves three consecutive client ports, and the route ports 2000 above them.
@@ -100,8 +102,16 @@ func (c *serverCluster) nodeArgs(i int, extra ...string) []string {
 	return append(args, extra...)
 }
 
+func (c *serverCluster) launch(args ...string) *program {
+	c.t.Helper()
+	p := newProgram(c.t, args...)
+	p.cmd.Path = cmp.Or(c.binary, p.cmd.Path)
+	p.start()
+	return p
+}
+
 func (c *serverCluster) start(i int, extra ...string) *program {
-	c.nodes[i] = launch(c.t, c.nodeArgs(i, extra...)...)
+	c.nodes[i] = c.launch(c.nodeArgs(i, extra...)...)
 	return c.nodes[i]
 }
 
@@ -128,7 +138,7 @@ func (c *serverCluster) stop(i int, s syscall.Signal) {
 // run runs a muster command to its end.
 func (c *serverCluster) run(args ...string) *program {
 	c.t.Helper()
-	p := launch(c.t, args...)
+	p := c.launch(args...)
 	p.waitExit(clusterLimit)
 	return p
 }
@@ -181,7 +191,7 @@ func (c *serverCluster) connect(context string, options ...nats.Option) *nats.Co
 // kills its agents.
 func (c *serverCluster) startHive(store string, args ...string) *program {
 	c.t.Cleanup(func() { killAgentsIn(c.path(store)) })
-	return launch(c.t, append([]string{"hive", "--run", "--store", c.path(store)}, args...)...)
+	return c.launch(append([]string{"hive", "--run", "--store", c.path(store)}, args...)...)
 }
 
 // killAgentsIn kills the processes whose working directory is in a hive's store.
