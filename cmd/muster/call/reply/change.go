@@ -17,7 +17,7 @@ import (
 // Change describes a change to an agent (a workload) as lines of the form "old → new": one for
 // its state, if that differs, and one for each config field that differs. For a new agent (c.From
 // is nil) the config lines show only the new value, and a removed agent (c.To is nil) has no config
-// lines. Config values are truncated to width columns, unless width is 0.
+// lines. Long values are shortened by [screen.Contrast], unless width is 0.
 func Change(c wire.AgentChange, width int) (lines []string) {
 	from, to := cmp.Or(c.From, &wire.Agent{State: "(new)"}), cmp.Or(c.To, &wire.Agent{State: "(gone)"})
 	if from.State != to.State {
@@ -46,7 +46,7 @@ func AppChange(from *wire.AppApply, to wire.AppApply, width int) []string {
 // describeDiffs returns a line for each difference. If isNew is true, the lines show only the new values.
 func describeDiffs(diffs []difference, isNew bool, width int) (lines []string) {
 	for _, d := range diffs {
-		before, after := screen.Cut(cmp.Or(d.before, "(none)"), width), screen.Cut(cmp.Or(d.after, "(none)"), width)
+		before, after := screen.Contrast(cmp.Or(d.before, "(none)"), cmp.Or(d.after, "(none)"), width)
 		if isNew {
 			lines = append(lines, d.path+" "+after)
 		} else {

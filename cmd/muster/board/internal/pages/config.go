@@ -10,6 +10,7 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
+	"muster/cmd/muster/screen"
 	"muster/wire"
 )
 
@@ -57,7 +58,8 @@ func diffConfigs(from, to wire.Config, depth int) (diff []string) {
 				diff = append(diff, name+"."+line)
 			}
 		default:
-			diff = append(diff, fmt.Sprintf("%s %s → %s", name, truncate(a, maxDiffValueLen), truncate(b, maxDiffValueLen)))
+			a, b = screen.Contrast(a, b, maxDiffValueLen)
+			diff = append(diff, fmt.Sprintf("%s %s → %s", name, a, b))
 		}
 	}
 	return diff
