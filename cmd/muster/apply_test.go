@@ -81,7 +81,7 @@ func TestApply_SkipsHivesThatLackAFeature(t *testing.T) {
 		var manifests string
 		for hive, report := range map[string]string{
 			"old": `{}`, "undeclared": `{}`, "new": `{"features":["scalars"]}`, "silent": "",
-			"hook": fmt.Sprintf(`{"wanted_revision":4,"process":"p","agents":{"web":{"state":"up","config_hash":%q}}}`, hooked.Hash()),
+			"hook": fmt.Sprintf(`{"wanted_revision":8,"process":"p","agents":{"web":{"state":"up","config_hash":%q}}}`, hooked.Hash()),
 		} {
 			manifests += "---\nhive: " + hive + "\nagents: {web: {state: up, config: {command: [sleep, 900]}}}\n"
 			if report == "" {
@@ -121,7 +121,7 @@ func TestApply_AReaderSeesTheOperatorsDiff(t *testing.T) {
 			}
 		}
 		expectOutput(t, reader("hive: h1\nagents: {web: {state: paused}}", "apply -f -"), cli.Refused, "Permissions Violation")
-		expectOutput(t, reader("", "declare view h1"), cli.OK, `"revision":1,`)
+		expectOutput(t, reader("", "declare view h1"), cli.OK, `"revision":2,`)
 		if r := muster.Run(append(as("reader.r"), "status")...); !strings.Contains(r.Out, "h1") {
 			t.Errorf("status after --context: %+v", r)
 		}

@@ -45,6 +45,14 @@ func Allow(ctx context.Context, kind string) context.Context {
 	return context.WithValue(ctx, latencyKey{}, latency)
 }
 
+// AllowSlow is like [Allow] for a request that normally takes about as long as latency, and whose
+// copies would be costly.
+func AllowSlow(ctx context.Context, latency time.Duration) context.Context {
+	expected := new(atomic.Int64)
+	expected.Store(int64(latency))
+	return context.WithValue(ctx, latencyKey{}, expected)
+}
+
 // interval returns how long to wait before the next attempt. It grows with the recent latency,
 // so that repeats do not add to an overload, and with the time that the request has taken so far.
 func interval(latency, elapsed time.Duration) time.Duration {

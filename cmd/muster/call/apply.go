@@ -33,7 +33,7 @@ type Apply struct {
 	Prune            bool          `help:"Remove this owner's apps that the files omit, and stop an app on the hives that its new selector does not match. Their data stays. Requires --owner."`
 	Detach           bool          `help:"Start the apps' rollouts without waiting for them."`
 	Output           outputFormat  `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal, and in a pipe a line of JSON for each hive and app that differs."`
-	Timeout          time.Duration `default:"4s" help:"Deadline for each request, at most 60s."`
+	Timeout          time.Duration `default:"15s" help:"Deadline for each request and its retries, at most 60s."`
 	connection.Flags `group:"Connection:"`
 }
 
@@ -67,7 +67,7 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	case c.Owner != nil && !wire.ValidName(*c.Owner):
 		return usageErrorf("--owner must match %s", wire.NamePattern)
 	}
-	client, err := newCaller(c.Flags, c.Timeout, nil) // nil: no idempotency key
+	client, err := newCaller(c.Flags, c.Timeout, nil)
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,11 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 			return err
 		}
 	}
-	return a.run(ctx)
+	err = a.run(ctx)
+	if !c.Diff {
+		err = client.noteUncertain(err, "a change with the request id %s may or may not have been applied; run the command again")
+	}
+	return err
 }
 
 // application is the planned work of one `muster apply`.

@@ -33,8 +33,8 @@ type Command struct {
 	Subject string        `arg:"" help:"Function, op and names, as in declare.set.h1.atlas. The \"muster.\" prefix is optional."`
 	Body    string        `arg:"" optional:"" help:"Request body: a JSON object, in single quotes for the shell. The default is {}."`
 	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a file, or from standard input with -."`
-	Timeout time.Duration `default:"4s" help:"Deadline for the request, at most 60s."`
-	ID      *string       `placeholder:"ID" help:"Idempotency key, sent as Muster-Request-Id. A repeat with the same id within 10 minutes is not applied again and gets the first reply."`
+	Timeout time.Duration `default:"15s" help:"Deadline for the request and its retries, at most 60s."`
+	ID      *string       `placeholder:"ID" help:"Idempotency key, sent as Muster-Request-Id. A repeat with the same id within 10 minutes is not applied again and gets the first reply. The default is a new id."`
 	bgpKeys               // the --bgp-key flag (field BGPKey): secrets that a rack's TOML file refers to
 }
 
@@ -50,13 +50,13 @@ func (Command) Help() string {
 }
 
 // Run sends the request and prints the reply.
-func (c Command) Run(ctx context.Context, std cli.Streams) error {
+func (c Command) Run(ctx context.Context, std cli.Streams) (err error) {
 	client, err := newCaller(c.Flags, c.Timeout, c.ID)
 	if err != nil {
 		return err
 	}
 	defer client.close()
-	client.timeoutHint = retryHint
+	defer func() { err = client.adviseRetry(err) }()
 	subject := wire.CallSubject(c.Subject)
 	body, err := c.readBody(ctx, std, subject, client)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -16,14 +17,9 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
-	"muster/internal/ctxtime"
-	"muster/internal/resend"
 	"muster/runtime/spec"
 	"muster/wire"
 )
-
-// retryHint is the timeoutHint of a request that may change state.
-const retryHint = "; the change may or may not have been applied: retry with the same --id"
 
 // caller sends the NATS requests of one command to Muster's functions (its NATS micro services),
 // each of which has a set of ops (operations). It connects on first use, so that mistakes in the
@@ -31,12 +27,16 @@ const retryHint = "; the change may or may not have been applied: retry with the
 // code; see [cli.Exit]. cli.Refused is the code for a rejected request, and cli.Fault for an
 // unexpected error.
 type caller struct {
-	timeout     time.Duration
-	requestID   string          // idempotency key from --id, or ""
-	timeoutHint string          // appended to the error when a request times out
-	connect     func() error    // connects on the first call; later calls return the same result
-	nc          *nats.Conn      // nil until connect succeeds
-	denied      context.Context // cancelled when the NATS server reports a permissions violation
+	timeout time.Duration
+	// requestID is the idempotency key of all changes of the command. An id is scoped to its subject,
+	// and no command changes one subject twice.
+	requestID string
+	idGiven   bool        // requestID is from --id, so an earlier run may have used it
+	uncertain atomic.Bool // a change has failed in a way that leaves its outcome unknown
+
+	connect func() error    // connects on the first call; later calls return the same result
+	nc      *nats.Conn      // nil until connect succeeds
+	denied  context.Context // cancelled when the NATS server reports a permissions violation
 
 	// The op that the command is for, if any. findOp does not know those of custom functions.
 	function string
@@ -53,7 +53,7 @@ func newCaller(connFlags connection.Flags, timeout time.Duration, id *string) (*
 		return nil, usageErrorf("--timeout must be greater than 0")
 	}
 	denied, cancelOnDenial := connection.Refusable(context.Background())
-	c := &caller{timeout: timeout, requestID: *cmp.Or(id, new(string)), denied: denied}
+	c := &caller{timeout: timeout, requestID: *cmp.Or(id, new(nuid.Next())), idGiven: id != nil, denied: denied}
 	c.connect = sync.OnceValue(func() (err error) {
 		// DialToAsk connects for request-reply only, without JetStream. Disable the reconnect
 		// buffer, so that a request that has timed out is not sent after a reconnect.
@@ -69,56 +69,6 @@ func (c *caller) close() {
 	if c.nc != nil {
 		c.nc.Close()
 	}
-}
-
-// send sends a request and returns the body of the reply, or nil if no reply arrived. For an error
-// reply it returns both the body and an error with the exit code. While there is no reply, it resends a
-// read, or a change that has a request id.
-func (c *caller) send(ctx context.Context, subject string, body []byte) (response []byte, err error) {
-	if err := checkSubject(subject); err != nil {
-		return nil, cli.Exit(cli.Refused, err)
-	}
-	// The function gets c.timeout as its time limit. Wait one second longer, so that the function's
-	// own timeout error can arrive.
-	ctx, cancel := context.WithTimeout(ctx, c.timeout+time.Second)
-	defer cancel()
-	if err := c.connect(); err != nil {
-		return nil, err
-	}
-	ctx, abort := context.WithCancelCause(ctx)
-	defer abort(nil)
-	defer context.AfterFunc(c.denied, func() { abort(context.Cause(c.denied)) })()
-	msg := nats.NewMsg(subject)
-	msg.Data = body
-	msg.Header.Set(wire.HeaderTimeout, c.timeout.String())
-	if c.requestID != "" {
-		msg.Header.Set(wire.HeaderRequestID, c.requestID)
-	}
-	function, op, _ := findOp(subject)
-	if op == nil {
-		function, op = c.function, c.op
-	}
-	if op != nil && (!op.Changes || c.requestID != "") {
-		ctx = resend.Allow(ctx, function+"."+op.Name)
-	}
-	reply, err := resend.Request(ctx, c.nc, msg)
-	for errors.Is(err, nats.ErrReconnectBufExceeded) { // disconnected, so nothing was sent; retry until reconnected
-		if !ctxtime.Sleep(ctx, 50*time.Millisecond) {
-			return nil, cli.Exit(cli.Unavailable, errors.New("the connection to NATS was lost; the request was not sent"))
-		}
-		reply, err = resend.Request(ctx, c.nc, msg)
-	}
-	switch {
-	case errors.Is(err, nats.ErrNoResponders):
-		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("no responders for %s: check that the function is running and has this op. See: nats micro ls", subject))
-	case errors.Is(err, context.DeadlineExceeded):
-		return nil, cli.Exit(cli.Unavailable, fmt.Errorf("no reply from %s within %s%s", subject, c.timeout+time.Second, c.timeoutHint))
-	case errors.Is(err, nats.ErrMaxPayload):
-		return nil, cli.Exit(cli.Refused, fmt.Errorf("the body is %d bytes, which exceeds the NATS server's max_payload", len(body)))
-	case err != nil:
-		return nil, connection.Failed(ctx, "request "+subject, err)
-	}
-	return append([]byte{}, reply.Data...), replyError(reply)
 }
 
 // request encodes body as JSON unless it is a [wire.Raw], sends it, and decodes the response into reply. If the function
@@ -160,7 +110,7 @@ func (c *caller) reportUnsent(ctx context.Context, out io.Writer, err error) err
 		if e, ok := errors.AsType[*wire.Error](err); ok {
 			rejection.Details = e.Details
 		}
-		if text, err := encode(rejection.Body(cmp.Or(c.requestID, nuid.Next()))); err == nil {
+		if text, err := encode(rejection.Body(c.requestID)); err == nil {
 			printJSON(out, text)
 		}
 	}

@@ -29,7 +29,7 @@ func Ops(fns []spec.Function) kong.Option {
 			for _, op := range fn.Ops {
 				name := aliases(op.Command.Aliases).display(op.Name)
 				ops.add(reflect.TypeFor[opCommand](), append(nameTags(name, op.Name), "cmd", "", "help", sentence(op.Description),
-					"set", "timeout="+cmp.Or(op.Command.Timeout, 4*time.Second).String())...)
+					"set", "timeout="+timeoutOf(op).String())...)
 				names = append(names, name)
 			}
 			if fn.Name == wire.File {
@@ -48,6 +48,15 @@ func Ops(fns []spec.Function) kong.Option {
 		}
 		return nil
 	})
+}
+
+// timeoutOf returns the default of --timeout. A change gets enough time for JetStream to replace a
+// frozen leader, which takes up to 10 s.
+func timeoutOf(op spec.Op) time.Duration {
+	if op.Changes {
+		return cmp.Or(op.Command.Timeout, 15*time.Second)
+	}
+	return cmp.Or(op.Command.Timeout, defaultTimeout)
 }
 
 // nameTags returns the struct tags that name a command or flag. If name is a friendlier alias of

@@ -53,8 +53,8 @@ type opCommand struct {
 type commonFlags struct {
 	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a JSON or YAML file, or as JSON from standard input with -. Flags override its fields."`
 	Output  outputFormat  `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal and JSON in a pipe."`
-	Timeout time.Duration `default:"${timeout}" help:"Deadline for the request, at most 60s."`
-	ID      *string       `placeholder:"ID" help:"Idempotency key. A repeat with the same id within 10 minutes is not applied again."`
+	Timeout time.Duration `default:"${timeout}" help:"Deadline for the request and its retries, at most 60s."`
+	ID      *string       `placeholder:"ID" help:"Idempotency key. A repeat with the same id within 10 minutes is not applied again. The default is a new id."`
 }
 
 // requestBody holds the top-level fields of a request as raw JSON.
@@ -63,7 +63,7 @@ type requestBody map[string]jsontext.Value
 func (b requestBody) isDryRun() bool { return string(b["dry_run"]) == "true" }
 
 // Run builds the request from the arguments and flags, sends it, and prints the reply.
-func (c *opCommand) Run(ctx context.Context, std cli.Streams) error {
+func (c *opCommand) Run(ctx context.Context, std cli.Streams) (err error) {
 	ids, err := c.subjectNames()
 	if err != nil {
 		return err
@@ -73,9 +73,7 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer client.close()
-	if c.op.Changes { // the op writes, so it may take effect even if it times out
-		client.timeoutHint = retryHint
-	}
+	defer func() { err = client.adviseRetry(err) }()
 	client.function, client.op = c.function, &c.op
 	useTable := c.Output.useTable(std.Out)
 	var body requestBody

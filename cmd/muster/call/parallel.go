@@ -29,7 +29,7 @@ const (
 // as unavailable. Calls in flight are never cancelled, so that their outcome is known.
 func (c *caller) forEachHive(ctx context.Context, n int, do func(ctx context.Context, i int) error) []error {
 	outcome := wire.NotApplied // tells the user whether a skipped hive was changed
-	if c.requestID != "" {     // an earlier run with the same --id (idempotency key) may have changed the hive
+	if c.idGiven {             // an earlier run with the same --id (idempotency key) may have changed the hive
 		outcome = wire.Unknown
 	}
 	skipError := func(code int, reason string) error {

@@ -5,12 +5,9 @@ import (
 	"context"
 	"errors"
 	"reflect"
-	"slices"
 
-	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/cli"
 	"muster/internal/agentconfig"
-	"muster/internal/resend"
 	"muster/wire"
 )
 
@@ -29,61 +26,6 @@ type plan struct {
 	readOnly   bool                // the user lacks permission for declare.apply, even as a dry run
 	warnings   map[string]*warning // by agent name
 	blocked    error               // if not nil, the reason why the hive must be skipped
-}
-
-// labelChange holds a label's value before and after a change. "" means that the label is not set.
-type labelChange struct {
-	From string `json:"from"`
-	To   string `json:"to"`
-}
-
-// planLabels sets the label changes of plans. It sends no request unless a document sets labels.
-func planLabels(ctx context.Context, client *caller, fleet manifest.Fleet, plans []*plan) error {
-	plans = slices.DeleteFunc(slices.Clone(plans), func(p *plan) bool { return len(fleet[p.Hive].Labels) == 0 })
-	query, stored := wire.HiveSearch{Limit: wire.PageMax}, map[string]map[string]string{}
-	if len(plans) == 1 {
-		query.Name = plans[0].Hive
-	}
-	for more := len(plans) > 0; more; more = query.After != "" {
-		var page wire.HivesFound
-		if err := client.request(ctx, wire.Subject(wire.Declare, "search"), query, &page); err != nil {
-			return err
-		} else if page.Stale {
-			return cli.Exit(cli.Unavailable, errors.New("the hives' current labels cannot be read; see muster status"))
-		}
-		for _, h := range page.Hives {
-			stored[h.Hive] = h.Labels
-		}
-		query.After = page.Next
-	}
-	for _, p := range plans {
-		p.Labels = map[string]labelChange{}
-		for key, value := range fleet[p.Hive].Labels {
-			if change := (labelChange{stored[p.Hive][key], *cmp.Or(value, new(""))}); change.From != change.To {
-				p.Labels[key] = change
-			}
-		}
-	}
-	return nil
-}
-
-// applyLabels sends the plan's label changes.
-func (p *plan) applyLabels(ctx context.Context, client *caller) error {
-	if len(p.Labels) == 0 {
-		return nil
-	}
-	request := wire.Label{Labels: map[string]string{}}
-	for key, change := range p.Labels {
-		if change.To == "" {
-			request.Remove = append(request.Remove, key)
-		} else {
-			request.Labels[key] = change.To
-		}
-	}
-	var result wire.Labelled
-	err := client.request(ctx, wire.Subject(wire.Declare, "label", p.Hive), request, &result)
-	p.Changed = p.Changed || result.Changed
-	return err
 }
 
 // compute fetches the hive's declaration and sets the plan's revision, agent changes and warnings.
@@ -134,7 +76,6 @@ func (p *plan) dryRun(ctx context.Context, client *caller, current wire.Declarat
 	var next wire.Declaration
 	request := p.body
 	request.DryRun = true
-	ctx = resend.Allow(ctx, "dry run") // it changes nothing
 	err := client.request(ctx, wire.Subject(wire.Declare, "apply", p.Hive), request, &next)
 	return next.Agents, err
 }
