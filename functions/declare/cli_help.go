@@ -1,6 +1,10 @@
 package declare
 
-import "muster/runtime/spec"
+import (
+	"time"
+
+	"muster/runtime/spec"
+)
 
 // This file holds the help texts and examples of the `muster declare` subcommands. The CLI
 // generates one subcommand per op (operation), with a flag for each request field. A hive is a
@@ -54,7 +58,10 @@ var (
 			"to_revision": "Revert the whole hive to this revision. Requires --if-revision.",
 		},
 	}
-	removeCommand  = spec.Command{Help: map[string]string{"force": "Remove the hive even if some agents are not destroyed. Those agents keep running."}}
+	removeCommand = spec.Command{
+		Timeout: time.Minute, // it waits for the hive to destroy its agents
+		Help:    map[string]string{"force": "Remove the hive at once, even if some agents are not destroyed yet. Those agents keep running."},
+	}
 	restartCommand = spec.Command{Examples: []string{"h1 web"}}
 	pruneCommand   = spec.Command{Examples: []string{"h1 --dry-run", "--select zone=b"}}
 	labelCommand   = spec.Command{

@@ -20,23 +20,24 @@ import (
 type destroyStatus struct {
 	confirmed   []string
 	unconfirmed []string // includes recreated agents whose destroyed predecessor may still exist
+	reporting   bool     // the hive's latest report is not stale
 }
 
 // checkDestroys compares d, a hive's declaration at the given revision of its KV bucket, with the
 // hive's latest report. Even a stale report counts, because a destroyed agent stays gone for as
 // long as it is declared as destroyed. A missing or corrupt report confirms nothing.
 func (f *function) checkDestroys(ctx context.Context, hive string, d *document, revision uint64) (destroyStatus, error) {
-	report, _, err := f.readReport(ctx, hive)
+	report, storedAt, err := f.readReport(ctx, hive)
 	if err != nil && wire.AsError(err).Code != wire.CorruptRecord {
 		return destroyStatus{}, err
 	}
+	result := destroyStatus{reporting: report != nil && f.now().Sub(storedAt) < wire.ReportStale}
 	// WantedRevision is the revision that the hive was applying when it reported. If it is above
 	// the current revision, it was numbered by a different bucket, such as one that has since been
 	// recreated, so the report is ignored.
 	if report == nil || report.WantedRevision > revision {
 		report = &wire.Report{}
 	}
-	var result destroyStatus
 	h := hiveSyncInput(revision, report, 0) // age 0, so that the report never counts as stale
 	for _, a := range d.agents {
 		// report.Before lists the agents of which an older version may still exist on the hive.

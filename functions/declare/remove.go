@@ -3,14 +3,18 @@ package declare
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/go-json-experiment/json"
 
+	"muster/internal/ctxtime"
+	"muster/runtime/backoff"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -35,7 +39,10 @@ type removal struct {
 
 // planRemoval returns the removal for a hive that is still declared. It must run while the hive's
 // report and labels still exist. d is the hive's declaration at the given revision.
-func (f *function) planRemoval(ctx context.Context, hive string, d *document, revision uint64) (removal, error) {
+//
+// A hive destroys nothing once its declaration is gone. Without force, planRemoval therefore fails
+// with errDestroying while a hive that is reporting has a destruction left to confirm.
+func (f *function) planRemoval(ctx context.Context, hive string, d *document, revision uint64, force bool) (removal, error) {
 	destroys, err := f.checkDestroys(ctx, hive, d, revision)
 	if err != nil {
 		return removal{}, err
@@ -43,8 +50,33 @@ func (f *function) planRemoval(ctx context.Context, hive string, d *document, re
 	// The names go into a comma-separated header, so drop any invalid name that was stored
 	// manually.
 	names := slices.DeleteFunc(destroys.unconfirmed, func(name string) bool { return !wire.ValidName(name) })
+	listed := names[:min(len(names), maxListedAgents)]
+	if len(names) > 0 && destroys.reporting && !force {
+		return removal{}, wire.Errorf(wire.AgentsNotDestroyed, "hive %s has not yet confirmed destroying its agents (%d, the first is %s), so it was not removed; "+
+			"see muster declare status %[1]s and try again, or use force to leave them as they are", hive, len(names), names[0]).With("agents", listed).Because(errDestroying)
+	}
 	labels, err := f.labelsRevision(ctx, hive)
-	return removal{Labels: labels, Unconfirmed: names[:min(len(names), maxListedAgents)]}, err
+	return removal{Labels: labels, Unconfirmed: listed}, err
+}
+
+var errDestroying = errors.New("the hive is still destroying agents")
+
+// The pauses between a removal's checks for the hive's confirmation.
+const (
+	confirmPollInitial = 100 * time.Millisecond
+	confirmPollMax     = time.Second
+)
+
+// remove removes a hive as soon as that cancels no destruction, or fails shortly before the deadline.
+func (f *function) remove(ctx context.Context, r *spec.Request[wire.RemoveHive]) (any, error) {
+	for attempt := 0; ; attempt++ {
+		reply, err := f.tryRemove(ctx, r)
+		pause := backoff.After(attempt, confirmPollInitial, confirmPollMax)
+		// The last attempt needs time too, or a timeout would hide the reason.
+		if deadline, ok := ctx.Deadline(); !errors.Is(err, errDestroying) || !ok || time.Until(deadline) < 2*pause || !ctxtime.Sleep(ctx, pause) {
+			return reply, err
+		}
+	}
 }
 
 // header returns the headers of the delete marker. readRemoval parses them.
@@ -56,10 +88,10 @@ func (r removal) header() map[string]string {
 	return h
 }
 
-// remove first writes the declaration's delete marker, which also publishes the removal as an
+// tryRemove first writes the declaration's delete marker, which also publishes the removal as an
 // event. It then deletes the report and labels. It deletes them even if the marker already exists,
 // because the process that wrote the marker may have crashed before deleting them.
-func (f *function) remove(ctx context.Context, r *spec.Request[wire.RemoveHive]) (any, error) {
+func (f *function) tryRemove(ctx context.Context, r *spec.Request[wire.RemoveHive]) (any, error) {
 	hive, origin := r.IDs[0], r.Origin // IDs holds the names in the request's subject
 	if r.Body.Confirm != hive {
 		return nil, wire.Invalid("confirm", "confirm must be the name of the hive, %s", hive)
@@ -71,7 +103,7 @@ func (f *function) remove(ctx context.Context, r *spec.Request[wire.RemoveHive])
 		if at.Revision == 0 { // already removed, or never declared
 			plan, err = f.readRemoval(ctx, hive, at.Last)
 		} else if err = checkRemovable(hive, d, r.Body.Force); err == nil {
-			plan, err = f.planRemoval(ctx, hive, d, at.Revision)
+			plan, err = f.planRemoval(ctx, hive, d, at.Revision, r.Body.Force)
 			v = store.Verdict{Removed: true, Header: plan.header()}
 		}
 		if err == nil {
