@@ -60,13 +60,22 @@ tasks:
       - go test -tags faults -count=1 -timeout 0 -v -run '^TestInAnyOrder$' {{.CLI_ARGS}} ./acceptance
 
   soak:observer:
-    desc: "Make good and bad changes to a real app for SOAK (default 1h), and compare status with what runs; RAPID_SEED sets the order"
+    desc: "Make good and bad changes to a real agent for SOAK (default 1h), and compare status with what runs; RAPID_SEED sets the order"
     vars:
       SOAK: '{{.SOAK | default "1h"}}'
     env:
       SOAK: '{{.SOAK}}'
     cmds:
       - go test -tags faults -count=1 -timeout 0 -v -run '^TestObserver_RandomChanges$' {{.CLI_ARGS}} ./acceptance
+
+  soak:incidents:
+    desc: "Take real apps through faults, rollbacks and restores for SOAK (default 20m), and judge Muster from outside; RAPID_SEED sets the order"
+    vars:
+      SOAK: '{{.SOAK | default "20m"}}'
+    env:
+      SOAK: '{{.SOAK}}'
+    cmds:
+      - go test -tags faults -count=1 -timeout 0 -v -run '^TestObserver_RandomIncidents$' {{.CLI_ARGS}} ./acceptance
 
   lint:
     desc: "Check formatting, imports and the other rules of .golangci.yml"

@@ -3,14 +3,11 @@
 package acceptance
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -28,63 +25,6 @@ func (f *webFleet) rollOut(version, deadline, onFailure string) wire.RolloutStat
 	f.request("rollout.start."+version, fmt.Sprintf(`{"all":true,"agents":{"web":%s},"steps":[1,"100%%"],"healthy_for":"2s","deadline":%q,"on_failure":%q}`,
 		f.agent(version), deadline, onFailure)).mustSucceed(f.t)
 	return f.waitRollout(version)
-}
-
-// requireServing fails the test if fewer than n hives answer HTTP requests at any time, until
-// stop is called.
-func (f *webFleet) requireServing(n int) (stop func()) {
-	var done sync.WaitGroup
-	required, cancel := context.WithCancel(f.t.Context())
-	f.t.Cleanup(done.Wait)
-	done.Go(func() {
-		for ; required.Err() == nil; <-time.After(50 * time.Millisecond) {
-			ctx, cancel := context.WithCancel(context.Background())
-			versions, serving := make(chan string, len(f.hives)), 0
-			for _, h := range f.hives {
-				go func() { versions <- h.get(ctx) }()
-			}
-			for range f.hives {
-				if serving < n && <-versions != "" {
-					serving++
-				}
-			}
-			if cancel(); serving < n {
-				f.t.Errorf("%d hives are serving, want at least %d", serving, n)
-				return
-			}
-		}
-	})
-	return func() { cancel(); done.Wait() }
-}
-
-func TestObserver_AppSurvivesBadRollouts(t *testing.T) {
-	t.Parallel()
-	o := startObserver(t, 3)
-	o.requireServing(2)
-	o.waitFindings()
-	for _, bad := range []struct {
-		version, cause string
-		servingV1      int
-	}{
-		{"v2-typo", "did you mean", 3},
-		{"v3-crash", "cannot open the database", 2},
-		{"v4-hang", "check", 2},
-	} {
-		s := o.rollOut(bad.version, shortDeadline, wire.OnFailureHalt)
-		if s.State != wire.RolloutHalted || s.Done != 0 || s.Failed != 1 {
-			t.Fatalf("rollout %s should halt at one hive: %+v", bad.version, s)
-		}
-		natstest.Eventually(t, startLimit, "muster status says "+bad.cause, func() bool {
-			return strings.Contains(o.waitFindings(s.Worst[0].Hive, bad.version), bad.cause)
-		})
-		onV1 := slices.DeleteFunc(slices.Clone(o.hives), func(h *webHive) bool {
-			return bad.servingV1 < 3 && h.name == s.Worst[0].Hive || h.checkRunning("v1") != nil
-		})
-		if len(onV1) != bad.servingV1 {
-			t.Errorf("after %s, %d hives serve v1, want %d", bad.version, len(onV1), bad.servingV1)
-		}
-	}
-	o.finishWith("v5")
 }
 
 // finishWith rolls out a good version and checks that every hive serves it and is a backend.
@@ -105,12 +45,7 @@ func (o *observer) finishWith(version string) {
 // TestObserver_RandomChanges makes changes in an order chosen by RAPID_SEED, and then repairs the fleet
 // with one rollout. It makes one short round; SOAK=1h repeats full rounds for an hour.
 func TestObserver_RandomChanges(t *testing.T) {
-	soak := soakDuration(t)
-	seed, err := strconv.ParseUint(os.Getenv("RAPID_SEED"), 10, 64)
-	if err != nil {
-		seed = rand.Uint64()
-	}
-	t.Logf("RAPID_SEED=%d", seed)
+	soak, seed := soakDuration(t), observerSeed(t)
 	r := &randomChanges{observer: startObserver(t, 3), random: rand.New(rand.NewPCG(seed, 0)), versions: 1}
 	for end, round := time.Now().Add(soak), 0; !t.Failed() && (round == 0 || time.Now().Before(end)); round++ {
 		for _, kind := range r.plan(soak > 0) {

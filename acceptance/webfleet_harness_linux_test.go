@@ -58,17 +58,29 @@ type webFleet struct {
 type webHive struct {
 	fleet                *webFleet
 	name, address, store string
+	connection           []string // the flags with which it connects
 	process              *program
 }
 
 // newWebFleet prepares hives h1 to hN. It starts neither them nor a replica.
 func newWebFleet(t *testing.T, url string, hives int) *webFleet {
 	t.Helper()
+	f := newWebFleetOn(t, natstest.Connect(t, url), hives)
+	f.url = url
+	for _, h := range f.hives {
+		h.connection = []string{"--nats", url}
+	}
+	return f
+}
+
+// newWebFleetOn is like newWebFleet, but leaves it to the caller how the hives connect.
+func newWebFleetOn(t *testing.T, nc *nats.Conn, hives int) *webFleet {
+	t.Helper()
 	app, err := buildWebapp()
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &webFleet{t: t, url: url, nc: natstest.Connect(t, url), app: app, port: natstest.Ports(t, 1), pidDir: t.TempDir()}
+	f := &webFleet{t: t, nc: nc, app: app, port: natstest.Ports(t, 1), pidDir: t.TempDir()}
 	for i := range hives {
 		h := &webHive{fleet: f, name: fmt.Sprint("h", i+1), address: fmt.Sprint("127.0.0.", i+2), store: t.TempDir()}
 		t.Cleanup(h.killApps)
@@ -100,9 +112,8 @@ func (f *webFleet) waitRollout(name string) (s wire.RolloutStatus) {
 }
 
 func (h *webHive) start() {
-	f := h.fleet
-	h.process = launch(f.t, "hive", "--nats", f.url, "--name", h.name, "--run", "--store", h.store,
-		"--address", h.address, "--check-every", webCheckEvery.String())
+	h.process = launch(h.fleet.t, append([]string{"hive", "--name", h.name, "--run", "--store", h.store,
+		"--address", h.address, "--check-every", webCheckEvery.String()}, h.connection...)...)
 	h.writePID()
 }
 
