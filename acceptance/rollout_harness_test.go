@@ -157,8 +157,8 @@ func (a *fakeFleet) report(n int) {
 	r := wire.Report{WantedRevision: h.revision, ReportedAt: now, Features: h.features, Agents: map[string]wire.ReportAgent{}}
 	for name, agent := range h.agents {
 		agentReport := wire.ReportAgent{State: agent.State, ConfigHash: agent.Config.Hash(), Observed: &wire.Observed{Since: &h.stableSince}}
-		if name == "web" && agent.State == wire.Up {
-			agentReport.Error = h.problem
+		if name == "web" && agent.State == wire.Up && h.problem != "" {
+			agentReport.State, agentReport.Error = wire.StateUnknown, h.problem
 		}
 		r.Agents[name] = agentReport
 	}

@@ -149,14 +149,19 @@ func TestRollout_LaterOneSupersedes(t *testing.T) {
 				t.Errorf("%s: %s", op, e.Message)
 			}
 		}
-		a.rollBack("v6")
-		a.checkVersions("51")
+		// The rollback breaks the first hive again, and so stops no other.
+		a.request("rollout.return.v6", "").mustDecode(t, &wire.RolloutStatus{})
+		if s := a.await("v6", wire.RolloutHalted); !strings.HasPrefix(s.Message, "the rollback halted, and left the change on h00001: h00000 did not recover") {
+			t.Errorf("%+v", s)
+		}
+		a.checkVersions("56")
 
 		// A later rollout keeps the agents that it names, even where it changed nothing.
 		a.roll("db", `{"db":{"state":"up"}}`, toSucceed+`,"hives":["h00000"]`, wire.RolloutDone)
 		if s := a.rollBack("v5"); !strings.Contains(s.Message, "skipped agents on h00000 because they were changed") {
 			t.Errorf("%+v", s)
 		}
+		a.rollBack("v6")
 		if a.checkVersions("11"); a.request("declare.view.h00000", "").mustSucceed(t).Agents["db"].State != wire.Up {
 			t.Error("the rollback of v5 undid rollout db")
 		}

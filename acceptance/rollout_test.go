@@ -243,7 +243,7 @@ func TestRollout_CallsOffAChangeThatIsLate(t *testing.T) {
 		declare := serveProcess(t, url, "declare")
 		serveProcess(t, url, "rollout")
 		var well atomic.Bool
-		a := startFakeFleet(t, url, 1, func(int, bool, time.Duration) string { return map[bool]string{false: "not yet"}[well.Load()] })
+		a := startFakeFleet(t, url, 1, func(int, bool, time.Duration) string { return map[bool]string{false: silent}[well.Load()] })
 		a.startRollout(`"healthy_for":"1ms","deadline":"2h"`)
 		declare.signal(syscall.SIGKILL)
 		declare.waitExit(startLimit)

@@ -66,10 +66,10 @@ const (
 	RolloutRunning RolloutStage = "running"
 	// RolloutPaused was paused by a user. Next: running, returning, cancelled.
 	RolloutPaused RolloutStage = "paused"
-	// RolloutHalted has failed and changes no more hives. Next: running, returning, cancelled,
-	// superseded.
+	// RolloutHalted has failed, or its rollback has, and changes no more hives. Next: running,
+	// returning, returned, cancelled, superseded.
 	RolloutHalted RolloutStage = "halted"
-	// RolloutReturning is rolling back. Next: returned, cancelled.
+	// RolloutReturning is rolling back. Next: returned, halted, cancelled.
 	RolloutReturning RolloutStage = "returning"
 	// RolloutReturned has been rolled back. This state is final.
 	RolloutReturned RolloutStage = "returned"
@@ -170,6 +170,9 @@ type RolloutStatus struct {
 	WaitingFor string        `json:"waiting_for"` // what the rollout is waiting for, as text
 	Message    string        `json:"message"`     // why it failed, or what could not be rolled back
 	Worst      []RolloutHive `json:"worst"`       // up to 20 hives with problems, failed ones first
+
+	// RollbackFailure is set if the rollout has halted during its rollback. Message ends with this text.
+	RollbackFailure string `json:"rollback_failure,omitzero"`
 }
 
 // RolloutCounts counts a rollout's hives by condition. A hive is counted in at most one of the

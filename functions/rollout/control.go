@@ -133,12 +133,10 @@ func (f *function) reactivate(ctx context.Context, name string, previous, next *
 	case !workLeft:
 		return nil, stateError(name, previous, "rollout %s is superseded on its hives by %s; it can change them again only after those are rolled back",
 			name, strings.Join(supersededBy, ", "))
-	case next.State == wire.RolloutRunning:
-		// Mark the hives that earlier rollouts left unhealthy, so that they count against this
-		// rollout's limit on unhealthy hives.
-		if err := f.inherit(ctx, &next.Plan, hives); err != nil {
-			return nil, err
-		}
+	}
+	// The hives that other rollouts have left unhealthy count against this one's failure budget.
+	if err := f.inherit(ctx, &next.Plan, hives); err != nil {
+		return nil, err
 	}
 	next.Fence(hives) // keep replicas of older releases from driving a rollout that they would mishandle
 	return append(changedBlockWrites(name, next, blocks, hives), claim), nil

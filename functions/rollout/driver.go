@@ -174,12 +174,12 @@ func (f *function) logTransition(name string, before, after *machine.Record) {
 	if before.State == after.State && before.Step == after.Step {
 		return
 	}
-	level := slog.LevelInfo
-	if after.Message != "" && after.Message != before.Message {
+	level, message := slog.LevelInfo, after.Status(name).Message
+	if message != "" && message != before.Status(name).Message {
 		level = slog.LevelWarn
 	}
 	f.Log.Log(context.Background(), level, "rollout changed", "rollout", name, "old", before.State, "new", after.State, "step", after.Step+1,
-		"done", after.Tally.Done, "hives", after.Hives, "why", after.Message)
+		"done", after.Tally.Done, "hives", after.Hives, "why", message)
 }
 
 // logPassError logs an error of a pass, at most once per errorLogInterval for each rollout.

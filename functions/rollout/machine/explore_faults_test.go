@@ -4,4 +4,6 @@ package machine
 
 import "testing"
 
-func TestExplore_ThreeHivesWithTwoFaults(t *testing.T) { explore(t, "+?+", 2) }
+func TestExplore_TwoHivesThatDoAsTheyLike(t *testing.T) { explore(t, "??", 0) }
+func TestExplore_TwoInheritedHives(t *testing.T)        { explore(t, "!+!", 0) }
+func TestExplore_ThreeHivesWithTwoFaults(t *testing.T)  { explore(t, "+?+", 2) }

@@ -11,7 +11,7 @@ import (
 )
 
 // explorer is a model checker that visits every reachable state of a small world. In each simulated
-// second, every hive may be in sync, out of sync or silent, and one reconcile pass runs. A limited
+// second, every hive may have any of the conditions, and one reconcile pass runs. A limited
 // number of disruptions may occur between seconds. A cycle through a state in which the rollout is
 // running or rolling back means that it may never end, and fails the test.
 type explorer struct {
@@ -23,6 +23,22 @@ type explorer struct {
 	path        []string
 }
 
+// conditions are the ways in which a hive can spend a second.
+var conditions = []struct {
+	name string
+	set  func(*world, int)
+}{
+	{"good", func(w *world, i int) { w.setCondition(i, InSync) }},
+	{"off", func(w *world, i int) { w.setCondition(i, Off) }},
+	{"silent", func(w *world, i int) { w.setCondition(i, Silent) }},
+	{"held", func(w *world, i int) { w.setDown(i, 0) }},
+	{"restarting", func(w *world, i int) {
+		if h := &w.hosts[i]; h.condition != Silent { // a dead instance does not restart without coming up
+			w.setDown(i, max(h.downFor, 1))
+		}
+	}},
+}
+
 // explore checks a fleet with up to budget disruptions. fleet has one character per hive: "?" takes
 // any condition, "+" always follows its declaration, and "!" is like "?" but was left unhealthy by
 // an earlier rollout.
@@ -32,8 +48,8 @@ func explore(t *testing.T, fleet string, budget int) {
 	for i := range hives {
 		var longer []event
 		for _, s := range seconds {
-			for name, c := range []Condition{InSync, Off, Silent} {
-				longer = append(longer, event{s.name + " " + behaviors[name], func(w *world) { s.do(w); w.setCondition(i, c) }})
+			for _, c := range conditions {
+				longer = append(longer, event{s.name + " " + c.name, func(w *world) { s.do(w); c.set(w, i) }})
 				if fleet[i] == '+' {
 					break
 				}
@@ -42,8 +58,9 @@ func explore(t *testing.T, fleet string, budget int) {
 		seconds = longer
 	}
 	for _, p := range []Plan{
-		{MaxOff: 1, Steps: []string{"100%"}, OnFailure: wire.OnFailureReturn},
+		{MaxOff: 1, Steps: []string{"1", "100%"}, OnFailure: wire.OnFailureReturn},
 		{MaxOff: 2, Steps: []string{"1", "100%"}, OnFailure: wire.OnFailureHalt},
+		{MaxOff: hives, Steps: []string{"100%"}, OnFailure: wire.OnFailureReturn},
 	} {
 		p.HealthyFor, p.Deadline = second, 2*second
 		e := explorer{t: t, disruptions: disruptions(hives), seconds: seconds, seen: map[string]bool{}, states: map[wire.RolloutStage]int{}}
@@ -55,7 +72,7 @@ func explore(t *testing.T, fleet string, budget int) {
 		}
 		e.visit(w, budget)
 		t.Logf("%s, %d disruptions, max_off %d: %d states, %v", fleet, budget, p.MaxOff, len(e.seen), e.states)
-		if e.states[wire.RolloutDone] == 0 || e.states[wire.RolloutHalted]+e.states[wire.RolloutReturned] == 0 {
+		if e.states[wire.RolloutDone] == 0 || p.MaxOff < hives && e.states[wire.RolloutHalted]+e.states[wire.RolloutReturned] == 0 {
 			t.Error("the rollout never succeeds, or never fails")
 		}
 	}
@@ -110,32 +127,25 @@ func (w *world) key(budget int) string {
 	}
 	p := &w.Plan
 	k := append(make([]byte, 0, 80), w.State...)
-	k = append(k, byte(budget), byte(w.Step), flags(w.Renew, w.Ticking, w.Tally.Seen, w.now > w.Looked), upTo(w.Lonely, p.Deadline), upTo(w.Doubt, outageGap))
+	k = append(k, byte(budget), byte(w.Step), flags(w.Renew, w.Ticking, w.Tally.Seen, w.now > w.Looked, w.Automatic, w.RollbackFailure != ""), upTo(w.Lonely, p.Deadline), upTo(w.Doubt, outageGap))
 	for i, h := range w.hives {
 		actual := w.hosts[i]
 		k = append(append(k, h.Phase...), flags(h.Left != "", actual.manualRev != 0, actual.changeRev != 0, actual.rollbackRev != 0, actual.cancelled, actual.delayed, h.At == actual.revision))
-		k = append(k, flags(h.Inherited, actual.inherited))
+		k = append(k, flags(h.Inherited, actual.inherited, h.Slot, actual.stopped, actual.downFor == 0, actual.downFor == forever), byte(actual.condition))
 		if h.Left != "" && !h.Inherited {
 			continue
 		}
-		var used, conditionAge Millis
-		switch {
-		case h.queued() && w.State != wire.RolloutReturning:
-			used, conditionAge = 2*p.Deadline, p.Deadline
-		case h.budgeted() && (!h.Failed || h.Phase == Back):
+		var used Millis
+		if h.budgeted() && !h.queued() && (!h.Failed || w.isReverting()) {
 			used = p.Deadline
 		}
-		if actual.condition != Off {
-			conditionAge = 0
-		}
-		k = append(k, flags(h.Counts, h.Failed, h.Lapsed, h.Unwell, h.Since != 0, h.Since == w.now, actual.healthy, actual.budgeted),
-			byte(actual.condition), upTo(h.deadlineUsed(w.Driven), used), upTo(w.now-actual.since, conditionAge))
+		k = append(k, flags(h.Counts, h.Failed, h.Lapsed, h.Unwell, h.Since != 0, h.Since == w.now, actual.healthy, actual.budgeted), upTo(h.deadlineUsed(w.Driven), used))
 	}
 	return string(k)
 }
 
-func TestExplore_TwoHives(t *testing.T)       { explore(t, "??", 0); explore(t, "?+", 2) }
-func TestExplore_InheritedHives(t *testing.T) { explore(t, "+!", 2); explore(t, "!+!", 0) }
+func TestExplore_TwoHives(t *testing.T)       { explore(t, "?+", 1) }
+func TestExplore_InheritedHives(t *testing.T) { explore(t, "+!", 1) }
 func TestExplore_ThreeHives(t *testing.T)     { explore(t, "+?+", 1) }
 
 func TestFiftyHives_InAnyOrder(t *testing.T) {

@@ -2,32 +2,7 @@ package machine
 
 import "muster/wire"
 
-// This file decides, in each reconcile pass (a [Look]) of a rollout (a staged change to many hives,
-// or managed hosts), whether a hive is healthy, has failed or must be skipped. It compares the
-// hive's stored progress, a [Hive], with the current observation, a [Sight]. A hive is healthy once
-// its status reports show that its agents (workloads) have been in sync with its declaration
-// (desired state) for the plan's HealthyFor. It fails once it has been unhealthy for the plan's
-// Deadline in total, measured on l.Driven, a clock that advances only while the rollout is running
-// or rolling back. The fields used most are:
-//
-//	Hive.Made      the declaration revision of the rollout's change, later of its rollback; or 0
-//	Hive.At        the declaration revision up to which the rollout has read the history
-//	Hive.Unwell    the hive is not healthy
-//	Hive.Spent     how much of the deadline the hive has used
-//	Hive.Counts    the hive is subject to the failure budget, the limit on unhealthy hives
-//	Hive.Left      why the hive is skipped: another writer changed its agents (Touched), it lacks
-//	               a feature in Hive.Needs (Unsupported), or its declaration is Unreadable
-//	Hive.Inherited an earlier rollout left the hive unhealthy, and this one has not changed it
-//	Hive.Carried   the hive was Inherited at its turn, and has not been healthy since
-//	Sight.Has      the declaration contains the rollout's change
-//	Sight.Follows  the declaration revision that the hive's last report refers to
-//	Sight.Age      the age of that report
-//	Sight.For      how long the hive has been in sync or out of sync (Off); Untold if unknown
-//	Tally.Seen     an earlier pass has been saved, so the stored health is meaningful
-//
-// A hive's phase is Waiting before its turn, Placed while its change is being written, and Changed
-// afterwards, or Already if it needed no change. In a rollback (state "returning") the phase is
-// Recalled during the write, and Back afterwards.
+// This file decides whether a hive is healthy, has failed or must be skipped.
 
 // confirmWithin is how long after HealthyFor a hive may take to confirm its health in a report. It
 // covers the default intervals of one health check and one report.
@@ -72,15 +47,23 @@ func (l *Look) updateHealth(i int, previousPass Millis) {
 		return
 	}
 	h.setHealthy(l.evaluateHealth(h, s, previousPass), l.Driven)
+	// After a restore, no list may remember the rollout that has stopped this instance.
+	h.Inherited = h.Inherited || !l.Tally.Seen && h.Phase == Waiting && s.interrupted && s.Condition == Off
 	h.Inherited, h.Carried = h.Inherited && h.Unwell, h.Carried && h.Unwell
+	servesAgain := s.applied && s.Condition != Silent && s.Follows >= h.Made
+	h.Slot = h.Slot && (h.writePending() || h.Unwell && (h.Counts || !servesAgain))
 	switch {
+	// A hive that was healthy with the change and has broken since must not block the rollback.
+	case l.isReverting() && h.Phase == Changed:
+		h.Counts = h.Counts && (h.Slot || h.Failed)
+	case h.writePending():
 	case !h.Unwell && !h.Counts:
 		// A hive that is healthy after its turn becomes subject to the budget, with a full deadline.
 		h.Spent, h.Counts = 0, h.Phase != Waiting && h.Phase != Already
 	case !l.overdue(h, s):
-	case h.Phase == Back:
-		h.Lapsed = true // stop waiting for the hive, so that the rollback can continue
-	case l.State == wire.RolloutRunning && !h.queued() && !h.writePending():
+	case l.State == wire.RolloutReturning:
+		h.Lapsed = true
+	case l.State == wire.RolloutRunning && !h.queued():
 		h.Failed = true
 	}
 }
@@ -91,7 +74,7 @@ func (l *Look) updateSkipReason(i int) {
 	// A rollback checks for other writers' changes itself, agent by agent, when it reaches the
 	// hive. So a hive that awaits its rollback is not skipped as Touched, and takes its turn within
 	// the failure budget like any other.
-	rollingBack := l.State == wire.RolloutReturning && (h.Phase == Changed || h.Phase == Recalled)
+	rollingBack := l.isReverting() && (h.Phase == Changed || h.Phase == Recalled)
 	if h.Left == Touched && rollingBack || h.Left == Unsupported && s.supports(h.Needs) {
 		h.Left, h.Failed = "", h.Failed && rollingBack
 	}
@@ -146,10 +129,6 @@ func (l *Look) evaluateHealth(h *Hive, s Sight, previousPass Millis) bool {
 	case !h.Unwell && l.Tally.Seen: // no reported duration: a healthy hive stays healthy
 		return true
 	case h.Since != 0: // keep timing from the first observation
-	case h.Phase == Changed && !h.Counts && l.State == wire.RolloutReturning:
-		// No passes run between a rollout's end and its rollback, so the hive may have been in sync
-		// since the last pass.
-		h.Since = previousPass
 	default:
 		h.Since = max(l.Now-s.Age, previousPass)
 	}

@@ -70,11 +70,13 @@ type Hive struct {
 	Phase Phase  `json:"phase,omitzero"`
 	Made  uint64 `json:"made,omitzero"` // revision that the rollout wrote: the change, later the rollback
 	Left  Reason `json:"left,omitzero"` // why the hive is skipped; "" if it is not
-	// subject to the failure budget: it was healthy or Inherited at its turn, or became healthy
-	// later
+	// Slot is set from the selection of a hive that needs a slot of the failure budget until the hive
+	// gives it back.
+	Slot bool `json:"slot,omitzero"`
+	// Counts means that the hive uses the failure budget whenever it is not healthy.
 	Counts bool `json:"counts,omitzero"`
 	Failed bool `json:"failed,omitzero"` // missed its progress deadline
-	Lapsed bool `json:"lapsed,omitzero"` // missed its progress deadline after being rolled back
+	Lapsed bool `json:"lapsed,omitzero"` // missed its progress deadline during the rollback
 
 	Unwell bool `json:"unwell,omitzero"` // not healthy
 	// NATS server time since which it has been observed in sync; reset to 0 once it is healthy
@@ -141,7 +143,7 @@ func (h *Hive) writePending() bool { return h.Phase == Placed || h.Phase == Reca
 
 // budgeted reports whether the hive is subject to the failure budget. The rollout waits only for
 // such hives to become healthy.
-func (h *Hive) budgeted() bool { return h.Inherited || h.Counts && h.Left == "" && !h.Lapsed }
+func (h *Hive) budgeted() bool { return h.Inherited || (h.Counts || h.Slot) && h.Left == "" }
 
 // queued reports whether the hive is still waiting for its turn.
 func (h *Hive) queued() bool { return h.Phase == Waiting && h.Left == "" }

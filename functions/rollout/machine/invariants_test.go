@@ -24,19 +24,66 @@ func (w *world) checkOrder(o Order) {
 
 // checkChange checks the failure budget just before a change or a rollback is written to hive i.
 func (w *world) checkChange(i int) {
-	budgetUsed := 0
+	stopped, unhealthy, othersUp := 0, 0, 0
 	for j, h := range w.hosts {
-		lapsed := h.rollbackRev != 0 && w.hives[j].deadlineUsed(w.Driven+w.now-w.Looked) >= w.Plan.Deadline
-		if h.budgeted && !h.healthy && h.manualRev == 0 && !lapsed || h.inherited && h.changeRev == 0 && w.hives[j].Inherited && w.State == wire.RolloutRunning {
-			budgetUsed++
+		if j == i {
+			continue
+		}
+		if h.stopped && (h.manualRev == 0 || w.hives[j].Inherited) {
+			stopped++
+		}
+		if h.budgeted && !h.healthy && h.manualRev == 0 && (w.State == wire.RolloutRunning || h.rollbackRev != 0) ||
+			h.inherited && h.changeRev == 0 && w.hives[j].Inherited && !h.serves() {
+			unhealthy++
+		}
+		if h.condition != Silent && h.downFor == 0 {
+			othersUp++
 		}
 	}
 	h := w.hosts[i]
-	w.assert("no healthy hive is changed while the failure budget is full", budgetUsed < w.Plan.MaxOff || !h.healthy || h.condition == Silent)
+	w.assert("no more serving instances are stopped than the failure budget allows", stopped < w.Plan.MaxOff || !h.serves())
+	w.assert("no healthy hive is changed while unhealthy ones fill the failure budget", unhealthy < w.Plan.MaxOff || !h.healthy)
+	w.assert("an automatic rollback does not stop the last instance", !w.Automatic || othersUp > 0 || h.condition != InSync)
+}
+
+// checkProgress checks that a pass leaves no hive waiting for no reason.
+func (w *world) checkProgress(l *Look) {
+	written := 0
+	for _, h := range l.Hives {
+		if h.Left == "" && h.Phase != Waiting {
+			written++
+		}
+	}
+	reverting := l.State == wire.RolloutReturning || l.RollbackFailure != "" && w.Moving()
+	stepHasRoom := l.State == wire.RolloutRunning && written < l.Plan.stepTarget(l.Step, len(l.Hives))
+	anyBusy := slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.writePending() || h.usesBudget() })
+	for i, h := range l.Hives {
+		actual := w.hosts[i]
+		dead := actual.condition == Off && actual.downFor >= restartWindow
+		w.assert("a dead instance is rolled back at once", !reverting || h.Phase != Changed || !dead)
+		w.assert("a dead instance is changed as soon as its step has begun",
+			!stepHasRoom || !h.queued() || !dead || l.Plan.stepTarget(l.Step, len(l.Hives)) < len(l.Hives))
+		w.assert("a rollout with room in its step waits only for hives that it has changed", !stepHasRoom || !h.queued() || actual.condition == Silent || anyBusy)
+	}
+}
+
+// checkRolledBack checks the evidence for the state "returned".
+func (w *world) checkRolledBack() {
+	reverted, serves := false, false
+	for _, h := range w.hosts {
+		reverted = reverted || h.rollbackRev != 0 && h.manualRev == 0
+		serves = serves || h.healthy && !h.hasChange()
+		w.assert("after a rollback, no hive has the change or can still get it", !h.hasChange() && !(h.delayed && h.acceptsChange()))
+		w.assert("after a rollback, every instance that it has stopped serves again", !h.stopped || h.rollbackRev == 0 || h.manualRev != 0)
+	}
+	w.assert("after a rollback, the previous version is healthy somewhere", serves || !reverted)
 }
 
 // checkPass checks the invariants that must hold before the result of a reconcile pass is saved.
 func (w *world) checkPass(l *Look) {
+	if w.checkProgress(l); l.State == wire.RolloutReturned {
+		w.checkRolledBack()
+	}
 	changed, proven, failed := 0, false, 0
 	for i, h := range l.Hives {
 		if h.Left == "" && h.Phase != Waiting {
@@ -53,8 +100,8 @@ func (w *world) checkPass(l *Look) {
 		before, actual := w.hives[i], w.hosts[i]
 		placed := h.Phase == Placed && before.Phase == Waiting
 		settled := h.Left != "" || !actual.budgeted || actual.healthy || h.Failed
-		w.assert("healthy hives go first, in order of name", !placed || !passedOver || before.Inherited)
-		w.assert("inherited hives go before all others", !placed || before.Inherited || !inheritedWaits)
+		w.assert("healthy hives get slots first, in order of name", !placed || !passedOver || before.Inherited || !h.Slot)
+		w.assert("inherited hives get slots before all others", !placed || before.Inherited || !inheritedWaits || !h.Slot)
 		// A hive that does not report how long it has been in sync can hide a restart after a change by hand.
 		hidden := w.noSince && actual.manualRev != 0
 		w.assert("a hive is inherited until it is healthy",
@@ -66,18 +113,14 @@ func (w *world) checkPass(l *Look) {
 		w.assert("a step ends only when every changed hive is healthy, has failed or is exempt from the budget",
 			settled || l.Step == w.Step && l.State != wire.RolloutDone)
 		w.assert("when the rollout is done, every hive has the change or is skipped", l.State != wire.RolloutDone || actual.hasChange() || h.Left != "")
-		w.assert("after a rollback, no hive has the change or can still get it",
-			l.State != wire.RolloutReturned || !actual.hasChange() && !(actual.delayed && actual.acceptsChange()))
-		w.assert("after a rollback, every hive is healthy or exempt from the budget",
-			l.State != wire.RolloutReturned || !actual.budgeted || !h.Unwell || h.Lapsed || h.Left != "")
 		passedOver = passedOver || h.Phase == Waiting && h.Left == "" && !h.Unwell
 	}
 	t := l.Tally
-	w.assert("no more hives are changed than the step allows", changed <= l.Plan.stepTarget(l.Step, len(l.Hives)) || w.State == wire.RolloutReturning)
+	w.assert("no more hives are changed than the step allows", changed <= l.Plan.stepTarget(l.Step, len(l.Hives)) || w.isReverting())
 	w.assert("a step ends only when some hive is healthy with the change",
 		proven || l.Step == w.Step && l.State != wire.RolloutDone)
 	w.assert("the rollout does not continue once failed hives fill the budget", failed < l.Plan.MaxOff || l.State != wire.RolloutRunning && l.State != wire.RolloutDone)
 	w.assert("deadlines run only while the rollout is running or rolling back", w.Moving() || l.Driven == w.Driven)
 	w.assert("no hive is counted twice", t.Done+t.Off+t.Failed+t.Silent+t.LeftAlone <= len(l.Hives))
-	w.assert("the status shows what the rollout waits for, and why it has halted", l.Moving() == (t.WaitingFor != "") && (l.State != wire.RolloutHalted || l.Message != ""))
+	w.assert("the status shows what the rollout waits for, and why it has halted", l.Moving() == (t.WaitingFor != "") && (l.State != wire.RolloutHalted || l.fullMessage() != ""))
 }

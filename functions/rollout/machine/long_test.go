@@ -4,5 +4,5 @@ package machine
 
 import "testing"
 
-func TestExplore_TwoHivesWithMoreMishaps(t *testing.T)    { explore(t, "??", 2) }
+func TestExplore_TwoHivesWithMoreMishaps(t *testing.T)    { explore(t, "??", 2); explore(t, "?!", 2) }
 func TestExplore_ThreeHivesThatDoAsTheyLike(t *testing.T) { explore(t, "???", 0) }

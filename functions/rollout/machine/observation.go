@@ -48,6 +48,12 @@ type Sight struct {
 	Reported wire.State // that agent's reported state, if it is not the declared one
 	Error    string     // the error that the hive reports for that agent, or for the hive as a whole
 
+	// downFor is how long no agent has been up, whatever its config. It is 0 while one is.
+	downFor     Millis
+	applied     bool // every agent has its declared state and config, even if the report has an error
+	otherConfig bool // an agent has not got its declared config
+	interrupted bool // such an agent is down
+
 	featuresKnown bool   // the hive has a readable report
 	features      string // features that the hive supports, separated by commas
 }
@@ -154,16 +160,22 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 	// result for WasOff, and then replaces it with Silent.
 	hive := insync.Hive{Revision: d.Revision, HasReport: true, Follows: r.appliedRevision, Problem: r.problem}
 	declaredAgents, reportedAgents := d.Value.agents, r.agents
+	s.downFor, s.applied = forever, true
 	for _, want := range l {
 		current, declared := declaredAgents.Seek(want.name)
-		if !declared {
-			continue
-		}
 		got, listed := reportedAgents.Seek(want.name)
 		stateAge := Untold
 		if listed && Millis(got.StateAge) != Untold {
 			stateAge = Millis(got.StateAge) + s.Age // how long the agent has been in its reported state, as of now
 		}
+		s.downFor = min(s.downFor, downFor(got.State, stateAge))
+		if !declared {
+			continue
+		}
+		otherConfig := got.ConfigHash != current.ConfigHash && current.State != wire.Destroyed
+		s.applied = s.applied && !otherConfig && hive.State(current.Declared, got.Reported) == current.State
+		s.otherConfig = s.otherConfig || otherConfig
+		s.interrupted = s.interrupted || otherConfig && got.ConfigHash != "" && got.State == wire.StateUnknown
 		cause := hive.Agent(current.Declared, got.Reported) // why the agent is out of sync, or OK
 		if cause == insync.OK {
 			if current.State == wire.Offline && want.state == wire.Up { // like an undeclared agent, it has no health to prove
@@ -190,6 +202,19 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 	default:
 		s.Condition, s.For = Off, outOfSyncFor
 	}
+}
+
+// downFor returns how long an agent has not been up, given its reported state and the age of that state.
+func downFor(state wire.State, age Millis) Millis {
+	switch {
+	case state == wire.Up:
+		return 0
+	case state != wire.StateUnknown: // it is stopped on purpose, or does not exist
+		return forever
+	case age == Untold:
+		return briefOutage
+	}
+	return max(age, 1)
 }
 
 // millis converts d to Millis. A negative duration becomes 0.

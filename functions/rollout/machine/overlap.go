@@ -60,7 +60,7 @@ func (r *Record) LeftUnhealthy(listed []string, hives []Hive) []string {
 		return h != nil && r.Tally.Seen && (h.Left == Removed || h.Left == "" && !h.Unwell && !h.Inherited && !h.writePending())
 	})
 	for i := range hives {
-		if h := &hives[i]; h.Counts && h.Left == "" && (h.Unwell || h.writePending()) && !isListed[h.Name] {
+		if h := &hives[i]; h.usesBudget() && !isListed[h.Name] {
 			next = append(next, h.Name)
 		}
 	}
@@ -146,6 +146,7 @@ func (r *Record) Reopen(hives []Hive) (reopened bool) {
 	if reopened {
 		// Renew makes the next pass restart every hive's progress deadline.
 		r.State, r.Renew, r.Message, r.Tally.WaitingFor = wire.RolloutReturning, true, "", awaitingFirstPass
+		r.Automatic = false
 	}
 	return reopened
 }

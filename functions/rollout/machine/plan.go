@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"muster/internal/agentconfig"
 	"muster/internal/pacing"
 	"muster/runtime/store"
 	"muster/wire"
@@ -143,6 +144,20 @@ func (p *Plan) stepTarget(step, hives int) int {
 	}
 	return n
 }
+
+// isOfApp reports whether the plan rolls out a version of an app.
+func (p *Plan) isOfApp() bool {
+	for _, a := range p.Agents {
+		if stamp, _ := agentconfig.StampOf(a.Config); stamp.Version == 0 || len(p.Agents) > 1 {
+			return false
+		}
+	}
+	return true
+}
+
+// hasCatchUp reports whether an app will bring the hives that this rollout omits to its good version.
+// Only an app that has none yet sets the agent's state.
+func (p *Plan) hasCatchUp() bool { return p.isOfApp() && p.Agents[p.agentNames()[0]].State == "" }
 
 // agentNames returns the names of the plan's agents, sorted.
 func (p *Plan) agentNames() []string { return slices.Sorted(maps.Keys(p.Agents)) }

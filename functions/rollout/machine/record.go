@@ -34,6 +34,11 @@ type Record struct {
 	Step    int               `json:"step"`             // index into Plan.Steps
 	Message string            `json:"message,omitzero"` // why the rollout failed or ended
 	Renew   bool              `json:"renew,omitzero"`   // the next pass resets every hive's progress deadline
+
+	Automatic bool `json:"automatic,omitzero"` // the rollout has started its rollback by itself
+	// RollbackFailure is why the rollback has halted; "" unless the state is "halted".
+	RollbackFailure string `json:"rollback_failure,omitzero"`
+
 	Clock
 	Tally Tally `json:"tally"` // summary of the last pass, for status replies
 }
@@ -87,12 +92,17 @@ func (r *Record) Pause() bool {
 }
 
 // Resume continues a paused, halted or superseded rollout. A halted or superseded one also gets its
-// failures cleared and its progress deadlines reset. Resume is idempotent, and returns false if the
-// rollout's state does not allow resuming.
+// failures cleared and its progress deadlines reset. If its rollback has halted, Resume
+// continues that. Resume is idempotent, and returns false if the rollout's state does not allow resuming.
 func (r *Record) Resume() bool {
 	failed := r.State == wire.RolloutHalted || r.State == wire.RolloutSuperseded
+	if automatic := r.Automatic; r.RollbackFailure != "" {
+		r.Return()
+		r.Automatic = automatic
+		return true
+	}
 	if failed {
-		r.Renew, r.Message = true, ""
+		r.Renew, r.Message, r.Automatic = true, "", false
 		r.Tally.clearFailures()
 	}
 	if failed || r.State == wire.RolloutPaused {
@@ -101,14 +111,15 @@ func (r *Record) Resume() bool {
 	return r.State == wire.RolloutRunning
 }
 
-// Return starts a rollback, unless one is running or has finished. It is allowed in every state, so
-// it always returns true.
+// Return starts a rollback, or continues one that has halted, unless one is running or has finished.
+// It is allowed in every state, so it always returns true.
 func (r *Record) Return() bool {
 	if r.State == wire.RolloutCancelled || r.State == wire.RolloutSuperseded {
 		r.Message = ""
 	}
 	if r.State != wire.RolloutReturning && r.State != wire.RolloutReturned {
 		r.State, r.Renew, r.Tally.WaitingFor = wire.RolloutReturning, true, awaitingFirstPass
+		r.Automatic, r.RollbackFailure = false, ""
 	}
 	return true
 }
@@ -125,7 +136,13 @@ func (r *Record) Cancel() bool {
 // end moves the rollout to a state for which Ended is true. Message becomes reason, followed by the
 // cause of any earlier failure.
 func (r *Record) end(state wire.RolloutStage, reason string) {
-	r.State, r.Message, r.Ticking, r.Tally.WaitingFor = state, joinMessages(reason, r.Message), false, ""
+	r.State, r.Message, r.Ticking, r.Tally.WaitingFor = state, joinMessages(reason, r.fullMessage()), false, ""
+	r.RollbackFailure = ""
+}
+
+// fullMessage returns why the rollout has failed or ended, and why its rollback has.
+func (r *Record) fullMessage() string {
+	return joinMessages(r.Message, r.RollbackFailure)
 }
 
 func joinMessages(a, b string) string {

@@ -50,38 +50,33 @@ type Answer struct {
 // Orders returns the requests that the driver must execute in this pass, writes first. It works on
 // a copy and modifies nothing.
 //
-// An earlier pass selected the hives to write and saved that decision. Other hives may have become
-// unhealthy since then, so Orders recomputes the free part of the failure budget (MaxOff, the limit
-// on unhealthy hives), and postpones writes to healthy hives that would exceed it.
+// An earlier pass selected the hives to write and saved that decision. Hives may have failed or
+// recovered since then, so Orders admits each write again. A write that now needs a slot also waits
+// until that slot is saved.
 func (l Look) Orders() []Order {
 	l.Hives = slices.Clone(l.Hives)
-	l.refresh(nil) // update each hive's health (Unwell); nil: there are no answers to apply
-	free := l.Plan.MaxOff
-	for i := range l.Hives {
-		// Count each hive that is subject to the budget, has had its turn, and is unhealthy or has
-		// a write that took effect but was not acknowledged.
-		if h := &l.Hives[i]; h.budgeted() && !h.queued() && (h.Unwell || l.writeUnconfirmed(i)) {
-			free--
+	l.refresh(nil)
+	admitted := map[int]bool{}
+	if l.Moving() && slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.writePending() }) {
+		g := l.classify()
+		for _, i := range slices.Concat(g.ahead[rankHolding], g.ahead[rankSelected]) {
+			if h := &l.Hives[i]; !h.queued() {
+				admitted[i] = (h.usesBudget() || !l.needsSlot(i)) && l.admit(g, i) && h.writePending()
+			}
+		}
+		for _, i := range g.writing {
+			admitted[i] = true
 		}
 	}
 	var changes, checks []Order
 	for i := range l.Hives {
-		h := &l.Hives[i]
-		needsBudget := h.budgeted() && !h.Unwell && !l.writeUnconfirmed(i)
-		switch {
-		case h.Phase == Placed && l.State == wire.RolloutReturning:
+		switch h := &l.Hives[i]; {
+		case h.Phase == Placed && l.isReverting():
 			changes = append(changes, Order{CallOff, i})
-		case h.writePending() && l.Moving() && (!needsBudget || free > 0): // Moving: running or rolling back
-			if needsBudget {
-				free--
-			}
-			verb := Forth
-			if h.Phase == Recalled {
-				verb = Undo
-			}
-			changes = append(changes, Order{verb, i})
-		// Sights[i] is this pass's observation of hive i. Read the hive's history if the observed
-		// revision of its declaration differs from the last one read.
+		case h.Phase == Placed && admitted[i]:
+			changes = append(changes, Order{Forth, i})
+		case admitted[i]:
+			changes = append(changes, Order{Undo, i})
 		case h.Left == "" && l.Sights[i].Revision != h.At:
 			checks = append(checks, Order{Check, i})
 		}
@@ -107,10 +102,10 @@ func (l *Look) applyAnswer(a Answer) {
 	// The history has this rollout's change, although the stored phase says that it was never sent.
 	// The rollout's record was restored from an older backup, so bring the phase up to date.
 	case a.Forth != 0 && (h.Phase == Waiting || h.Phase == Already):
-		h.Counts = true
+		h.Counts, h.Slot = true, true
 		h.markWritten(Changed, a.Forth, l.Driven)
 	case h.Phase == Placed && (a.Left != "" || a.Verb == CallOff):
-		h.Phase, h.Counts = Waiting, false
+		h.Phase, h.Counts, h.Slot, h.Inherited, h.Carried = Waiting, false, false, h.Carried, false
 	case h.Phase == Recalled && a.Refused:
 		h.Phase, h.Left = Stuck, a.Left
 	case h.Phase == Recalled && (a.Back != 0 || a.Verb == Undo):

@@ -2,61 +2,92 @@ package machine
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"muster/internal/agentconfig"
 	"muster/wire"
 )
 
-// rollBack is the part of a rollout's reconcile pass (a [Look]) that selects the next hives
-// (managed hosts) to roll back. It moves them from phase Changed (has the rollout's change) to
-// Recalled (the reverting write is pending). Hives that are unhealthy (Unwell) or skipped (Left
-// holds the reason) are selected immediately. Healthy hives are selected only while the failure
-// budget (MaxOff, the limit on unhealthy hives) has a free slot.
-//
-// rollBack returns a description of what the rollback then waits for. If there is nothing, it ends
-// the rollout in state "returned" (rolled back) and returns "".
-func (l *Look) rollBack() (waitingFor string) {
-	free := l.Plan.MaxOff
-	for i := range l.Hives {
-		if l.Hives[i].usesBudget() {
-			free--
-		}
+// rollBack advances a rollback as far as it can go now. It returns a description of what the rollback
+// then waits for, or "" if it has ended or halted. waited is as for [Look.rollForward].
+func (l *Look) rollBack(waited Millis) (waitingFor string) {
+	g := l.classify()
+	if l.isRolledBack(g) {
+		l.endRollback()
+		return ""
 	}
-	var pending, awaited, skipped, stuck []int
-	for i := range l.Hives {
-		h := &l.Hives[i]
-		switch {
-		case h.Phase != Changed:
-		case h.Unwell || h.Left != "":
-			h.Phase = Recalled
-		case free > 0:
-			h.Phase, free = Recalled, free-1
-		}
-		switch {
-		case h.writePending():
-			pending = append(pending, i)
-		case h.usesBudget(): // the rollback waits for the hive to become healthy
-			awaited = append(awaited, i)
-		case h.Partial, h.Phase == Stuck && h.Left == Touched: // another writer changed some or all of its agents
-			skipped = append(skipped, i)
-		case h.Phase == Stuck: // the rollback was impossible for another reason
-			stuck = append(stuck, i)
-		}
+	l.selectHives(g, g.waiting)
+	ahead, cause := slices.Concat(g.ahead[:]...), ""
+	switch {
+	case len(g.writing)+len(g.awaited) > 0:
+		return l.describeWait(g)
+	case len(g.failed) > 0:
+		cause = fmt.Sprintf("%s did not recover within %s", l.listNames(g.failed), l.Plan.Deadline) + l.describeFirst(g.failed)
+	case len(g.spared) > 0 && (waited >= l.Plan.Deadline || len(g.unproven) == 0 && !l.Hives[g.spared[0]].Unwell):
+		cause = "no instance would be left serving, and the previous version serves nowhere"
+	case len(g.spared) > 0:
+		l.Lonely = waited
+		return "the previous version to serve somewhere, before the last instance is stopped on " + l.listNames(g.spared)
+	case g.proven || l.Doubt > 0 || len(ahead) > len(g.ahead[rankSilent]):
+		return "current reports and declarations of " + l.listNames(slices.Concat(ahead, g.unproven))
+	case waited < l.Plan.Deadline:
+		l.Lonely = waited
+		return "a hive to be healthy with the previous version"
+	default:
+		cause = fmt.Sprintf("no hive was healthy with the previous version within %s", l.Plan.Deadline) + l.describeFirst(slices.Concat(g.unproven, ahead))
 	}
-	// If both lists are empty, the whole budget was free and yet no hive was selected, so no hive is
-	// left in phase Changed.
-	if len(pending)+len(awaited) > 0 {
-		return l.describeWait(awaited, pending)
-	}
-	l.State = wire.RolloutReturned
-	if len(skipped) > 0 {
-		l.Message = joinMessages(l.Message, "skipped agents on "+l.listNames(skipped)+" because they were changed after the rollout")
-	}
-	if len(stuck) > 0 {
-		l.Message = joinMessages(l.Message, l.listNames(stuck)+" could not be rolled back")
+	if l.State, l.RollbackFailure = wire.RolloutHalted, "the rollback failed: "+cause; len(ahead) > 0 {
+		l.RollbackFailure = fmt.Sprintf("the rollback halted, and left the change on %s: %s", l.listNames(ahead), cause)
 	}
 	return ""
+}
+
+// describeFirst returns the problem of the first of the given hives, as a suffix for a message.
+func (l *Look) describeFirst(hives []int) string {
+	if problem := l.observation(hives[0]).problem(); problem != "" {
+		return " (on " + l.Hives[hives[0]].Name + ", " + problem + ")"
+	}
+	return ""
+}
+
+// isRolledBack reports whether the rollback has nothing left to write, and has evidence that it has
+// worked. A hive that another rollout has broken, and that this one has not written, is not its concern.
+func (l *Look) isRolledBack(g *hiveGroups) bool {
+	return g.waiting == 0 && (g.proven || len(g.unproven) == 0) &&
+		!slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.writePending() || h.Phase == Back && h.usesBudget() })
+}
+
+// endRollbackIfRecovered ends a rollback that had written every hive before it halted, once they are
+// healthy after all.
+func (l *Look) endRollbackIfRecovered() {
+	if l.isRolledBack(l.classify()) {
+		l.endRollback()
+	}
+}
+
+// endRollback moves the rollout to the state "returned", and names the hives that are not as they were.
+func (l *Look) endRollback() {
+	var skipped, stuck, silent []int
+	for i := range l.Hives {
+		switch h := &l.Hives[i]; {
+		case h.Partial, h.Phase == Stuck && h.Left == Touched: // another writer changed some or all of its agents
+			skipped = append(skipped, i)
+		case h.Phase == Stuck:
+			stuck = append(stuck, i)
+		case h.Phase == Changed:
+			silent = append(silent, i)
+		}
+	}
+	l.State, l.RollbackFailure = wire.RolloutReturned, ""
+	note := func(format string, hives []int) {
+		if len(hives) > 0 {
+			l.Message = joinMessages(l.Message, fmt.Sprintf(format, l.listNames(hives)))
+		}
+	}
+	note("skipped agents on %s because they were changed after the rollout", skipped)
+	note("%s could not be rolled back", stuck)
+	note("skipped silent hives: %s", silent)
 }
 
 // Revertible returns the agents (workloads) to roll back on a hive: those that the plan does not

@@ -122,9 +122,12 @@ func (h *Hive) skipMessage() string {
 func (r *Record) Status(name string) wire.RolloutStatus {
 	s := wire.RolloutStatus{
 		Rollout: name, By: r.By, State: r.State, Step: r.Step + 1, Hives: r.Hives, RolloutCounts: r.Tally.RolloutCounts,
-		WaitingFor: r.Tally.WaitingFor, Message: r.Message, Worst: append([]wire.RolloutHive{}, r.Tally.Worst...),
+		WaitingFor: r.Tally.WaitingFor, Message: r.fullMessage(), RollbackFailure: r.RollbackFailure,
+		Worst: append([]wire.RolloutHive{}, r.Tally.Worst...),
 	}
-	if !r.Moving() && !r.Ended() { // paused, or halted by a failure
+	if r.RollbackFailure != "" {
+		s.WaitingFor = "rollback, cancel or a new rollout"
+	} else if !r.Moving() && !r.Ended() { // paused, or halted by a failure
 		s.WaitingFor = "resume, rollback or cancel"
 	}
 	return s

@@ -26,6 +26,9 @@ var behaviors = []string{
 	"dies",    // stops reporting when it gets the change
 	"fixed",   // out of sync until it gets the change
 	"crashes", // with the change, out of sync for a moment every five seconds
+	"held",    // up, but out of sync until it gets the change
+	"revoked", // in sync unless it is rolled back
+	"flaps",   // restarts every other second, with any version
 	"killed",  // stops reporting twelve seconds after the change
 }
 
@@ -47,8 +50,12 @@ func (s simulation) run(d Millis) {
 				}
 			case h.diedAt != 0, n == "silent", n == "dies" && h.changeRev != 0:
 				s.setCondition(i, Silent)
-			case n == "off", n == "breaks" && h.hasChange(), n == "fixed" && !h.hasChange(), n == "crashes" && h.hasChange() && s.now-h.since >= 5*second:
+			case n == "off", n == "breaks" && h.hasChange(), n == "fixed" && !h.hasChange(), n == "revoked" && h.rollbackRev != 0:
 				s.setCondition(i, Off)
+			case n == "crashes" && h.hasChange() && s.now-h.since >= 5*second, n == "flaps" && s.now/second%2 == 0:
+				s.setDown(i, max(h.downFor, 1))
+			case n == "held" && h.changeRev == 0:
+				s.setDown(i, 0)
 			default:
 				s.setCondition(i, InSync)
 			}

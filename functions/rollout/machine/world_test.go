@@ -30,6 +30,8 @@ type host struct {
 	delayed                bool   // a request for the change is delayed in the network
 
 	condition  Condition
+	downFor    Millis // as in a Sight
+	stopped    bool   // a rollout has stopped its serving instance, which has not served since
 	since      Millis // when the hive entered that condition
 	healthy    bool
 	wasHealthy bool   // was healthy, and has not been out of sync since
@@ -58,7 +60,7 @@ func newWorld(n int, p Plan) *world {
 // inherit marks hive i as left unhealthy by an earlier rollout.
 func (w *world) inherit(i int) {
 	w.setCondition(i, Off)
-	w.hosts[i].inherited = true
+	w.hosts[i].inherited, w.hosts[i].stopped = true, true
 	Inherit(w.hives, []string{w.hives[i].Name})
 }
 
@@ -68,7 +70,23 @@ func (w *world) clone() *world {
 	return &c
 }
 
+// serves reports whether the instance is up or only restarting.
+func (h *host) serves() bool { return h.condition != Silent && h.downFor < restartWindow && !h.stopped }
+
+// setDown puts hive i out of sync, with an instance that has been down for d. One that is up has not
+// applied its declaration.
+func (w *world) setDown(i int, d Millis) {
+	w.setCondition(i, Off)
+	if h := &w.hosts[i]; d > 0 || !h.stopped {
+		h.downFor = d
+	}
+}
+
+// setCondition makes an instance that is out of sync one that has been down for long.
 func (w *world) setCondition(i int, c Condition) {
+	if w.hosts[i].downFor = forever; c == InSync {
+		w.hosts[i].downFor, w.hosts[i].stopped = 0, false
+	}
 	if h := &w.hosts[i]; h.condition != c {
 		// If reports omit the time, a restart of the agents during the silence is undetectable.
 		h.healthy = c == InSync && w.noSince && h.wasHealthy && h.condition == Silent
@@ -91,11 +109,17 @@ func (w *world) advanceTime(d Millis) {
 // declare writes a new revision of hive i's declaration, which puts the hive out of sync.
 func (w *world) declare(i int) uint64 {
 	h := &w.hosts[i]
-	if h.healthy, h.wasHealthy = false, false; h.condition == InSync {
-		w.setCondition(i, Off)
+	if h.healthy, h.wasHealthy = false, false; h.condition != Silent {
+		w.setDown(i, max(h.downFor, 1))
 	}
 	h.revision++
 	return h.revision
+}
+
+// write is declare for a write of the rollout.
+func (w *world) write(i int) uint64 {
+	w.hosts[i].stopped = w.hosts[i].stopped || w.hosts[i].serves()
+	return w.declare(i)
 }
 
 func (w *world) changeManually(i int) {
@@ -111,6 +135,7 @@ func (w *world) observations() []Sight {
 		if h.diedAt != 0 {
 			all[i].Age = w.now - h.diedAt
 		}
+		all[i].downFor, all[i].applied, all[i].otherConfig = h.downFor, h.condition == InSync, h.condition == Off && h.downFor == 0
 		all[i].WasOff = h.condition == Silent && !h.wasHealthy
 		if w.noSince || h.condition == Silent {
 			all[i].For = Untold
@@ -164,14 +189,15 @@ func (w *world) execute(o Order) Answer {
 		if h.acceptsChange() {
 			w.checkChange(o.Hive)
 			h.budgeted = (h.healthy || h.inherited) && w.hives[o.Hive].Counts
-			h.changeRev = w.declare(o.Hive)
+			h.changeRev = w.write(o.Hive)
 		}
 	case CallOff:
 		h.cancelled = true
 	case Undo:
 		if h.hasChange() {
 			w.checkChange(o.Hive)
-			h.rollbackRev = w.declare(o.Hive)
+			h.budgeted = h.healthy && w.hives[o.Hive].Counts
+			h.rollbackRev = w.write(o.Hive)
 		}
 		if a.Refused = h.rollbackRev == 0; a.Refused {
 			a.Left = Touched
@@ -200,7 +226,7 @@ func (w *world) deliverDelayed() {
 	for i := range w.hosts {
 		h := &w.hosts[i]
 		if h.delayed && h.acceptsChange() {
-			h.changeRev = w.declare(i)
+			h.changeRev = w.write(i)
 		}
 		h.delayed = false
 	}

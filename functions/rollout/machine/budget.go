@@ -1,0 +1,210 @@
+package machine
+
+import (
+	"cmp"
+	"slices"
+
+	"muster/wire"
+)
+
+// This file decides which hives a rollout or its rollback may write now.
+
+const (
+	// An instance that has been down for less than restartWindow counts as serving, because it may only
+	// be restarting. The window exceeds the hive's longest delay between two restarts.
+	restartWindow Millis = 45_000
+	// An automatic rollback may replace the last instance once it has been down for briefOutage. Otherwise
+	// a version that keeps crashing on an app's only hive would never be rolled back.
+	briefOutage Millis = 5_000
+)
+
+// rank orders the hives that have yet to be written.
+type rank int
+
+const (
+	rankHolding   rank = iota // it uses the budget already, so changing it breaks no further hive
+	rankSelected              // selected, without a slot
+	rankHealthy               // it is the best test of the change
+	rankUnhealthy             // it may fail for a reason of its own
+	rankIdle                  // its agent is not up, so its health does not test the change
+	rankSilent
+	ranks
+)
+
+// hiveGroups classifies the hives for the direction in which the rollout moves. The slices hold indexes
+// into [Look.Hives].
+type hiveGroups struct {
+	ahead    [ranks][]int // yet to be written, in order
+	waiting  int          // how many of them are not selected yet
+	selected int          // how many of them are
+
+	free int // slots of the failure budget for the hives that are ahead
+	up   int // instances that are up, and that no write is about to stop
+
+	written  int   // hives that count towards the size of the current step
+	budgeted int   // hives past their turn that are subject to the failure budget
+	proven   bool  // a hive is healthy with the declaration that the rollout is moving to
+	unproven []int // they have that declaration, but are not healthy with it
+
+	writing []int // their write is due or in flight
+	awaited []int // they use the budget, and are within their progress deadline
+	failed  []int // they have missed that deadline
+	spared  []int // an automatic rollback may not stop them
+}
+
+// isReverting reports whether the rollout is rolling back, or has halted while it did.
+func (r *Record) isReverting() bool {
+	return r.State == wire.RolloutReturning || r.RollbackFailure != ""
+}
+
+// classify groups the hives. If every hive that is not skipped is idle, none is treated as idle,
+// because no hive could then prove the change.
+func (l *Look) classify() *hiveGroups {
+	g, anyRunning := &hiveGroups{free: l.Plan.MaxOff}, false
+	for i := 0; i < len(l.Hives) && !anyRunning; i++ {
+		anyRunning = l.Hives[i].Left == "" && !l.Sights[i].Idle
+	}
+	for i := range l.Hives {
+		h, idle := &l.Hives[i], anyRunning && l.Sights[i].Idle
+		waiting, arrived, inFlight := h.queued(), h.Phase == Changed || h.Phase == Already, l.writeUnconfirmed(i)
+		if l.isReverting() {
+			waiting, arrived, inFlight = h.Phase == Changed, h.Phase == Back || h.Phase == Waiting, inFlight || h.Phase == Placed
+		}
+		ahead := waiting || h.writePending() && !inFlight
+		if h.usesBudget() && !(ahead && l.needsSlot(i)) {
+			g.free--
+		}
+		if l.staysUp(i) {
+			g.up++
+		}
+		if h.Left == "" && h.Phase != Waiting && h.Phase != Already && !idle {
+			g.written++
+		}
+		if h.budgeted() && !waiting {
+			g.budgeted++
+		}
+		switch {
+		case !arrived || h.Left != "":
+		case !h.Unwell && !idle:
+			g.proven = true
+		case h.Phase != Waiting && !idle:
+			g.unproven = append(g.unproven, i)
+		}
+		switch {
+		case ahead:
+			r := l.rankOf(i, idle && !l.isReverting())
+			if g.ahead[r] = append(g.ahead[r], i); waiting {
+				g.waiting++
+			} else {
+				g.selected++
+			}
+		case inFlight:
+			g.writing = append(g.writing, i)
+		case h.Failed && !l.isReverting() && (h.Left == "" || h.Inherited), h.Lapsed && h.usesBudget():
+			g.failed = append(g.failed, i)
+		case h.usesBudget():
+			g.awaited = append(g.awaited, i)
+		}
+	}
+	// An instance that is still stopped must not lose its slot to one that has served since. In a
+	// rollout, a hive that is selected keeps its place in the step.
+	claim := func(i int) Millis {
+		if h, d := &l.Hives[i], l.Sights[i].downFor; !h.Slot || d == 0 && h.Phase != Placed {
+			return d
+		}
+		return forever
+	}
+	slices.SortStableFunc(g.ahead[rankHolding], func(a, b int) int { return cmp.Compare(claim(b), claim(a)) })
+	// An app brings its silent hives up to date when they return, within the budget.
+	if len(g.ahead[rankSilent]) > 0 && g.proven && l.Doubt == 0 && l.Plan.hasCatchUp() {
+		g.waiting, g.ahead[rankSilent] = g.waiting-len(g.ahead[rankSilent]), nil
+	}
+	return g
+}
+
+func (l *Look) rankOf(i int, idle bool) rank {
+	switch h := &l.Hives[i]; {
+	case h.usesBudget():
+		return rankHolding
+	case h.writePending():
+		return rankSelected
+	case l.Sights[i].Condition == Silent && !l.declarationBehind(i):
+		return rankSilent
+	case h.Unwell:
+		return rankUnhealthy
+	case idle:
+		return rankIdle
+	}
+	return rankHealthy
+}
+
+// needsSlot reports whether a write to hive i needs a free slot: the hive is healthy, or its instance
+// serves.
+func (l *Look) needsSlot(i int) bool {
+	s := &l.Sights[i]
+	return s.Condition != Silent && (!l.Hives[i].Unwell || s.downFor < restartWindow)
+}
+
+// staysUp reports whether the instance on hive i is up, and has no write of the rollout still to apply.
+func (l *Look) staysUp(i int) bool {
+	h, s := &l.Hives[i], &l.Sights[i]
+	return s.Condition != Silent && s.downFor == 0 && !l.writeUnconfirmed(i) && (s.applied || h.Phase == Waiting)
+}
+
+// admit reports whether hive i may be written now. If so, it charges the write to g.
+func (l *Look) admit(g *hiveGroups, i int) bool {
+	s, needsSlot, othersUp := &l.Sights[i], l.needsSlot(i), g.up
+	if l.staysUp(i) {
+		othersUp--
+	}
+	switch {
+	case needsSlot && g.free <= 0:
+		return false
+	case l.Automatic && othersUp == 0 && s.Condition != Silent && s.downFor < briefOutage && !s.otherConfig:
+		g.spared = append(g.spared, i)
+		return false
+	case needsSlot:
+		g.free--
+	}
+	g.up = othersUp
+	return true
+}
+
+// selectHives selects those of the next limit waiting hives that may be written now. Idle and silent
+// hives cannot test a change, so they wait until it is proven and all other hives are written.
+func (l *Look) selectHives(g *hiveGroups, limit int) {
+	othersAhead := len(g.writing) > 0
+	for r, hives := range g.ahead {
+		if rank(r) >= rankIdle && (!g.proven || othersAhead) || rank(r) == rankSilent && l.Doubt > 0 {
+			return
+		}
+		for _, i := range hives {
+			h := &l.Hives[i]
+			if othersAhead = true; !h.writePending() {
+				if limit--; limit < 0 || l.declarationBehind(i) && h.Left == "" {
+					continue
+				}
+			}
+			if l.admit(g, i) {
+				l.selectHive(i, g.proven)
+				g.writing = append(g.writing, i)
+			}
+		}
+	}
+}
+
+// selectHive makes the write to hive i due. A hive that takes a slot keeps it until it is healthy.
+// One that was unhealthy anyway keeps it only until it serves again, provided that the change is proven.
+func (l *Look) selectHive(i int, proven bool) {
+	h := &l.Hives[i]
+	h.Slot = h.Slot || h.Inherited || l.needsSlot(i)
+	h.Counts = h.Counts || h.Slot && (!proven || !h.Unwell || h.Inherited)
+	h.Carried, h.Inherited = h.Carried || h.Inherited, false
+	switch h.Phase {
+	case Waiting:
+		h.Phase = Placed
+	case Changed:
+		h.Phase = Recalled
+	default:
+	}
+}
