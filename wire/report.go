@@ -71,6 +71,10 @@ type ReportAgent struct {
 	// Warning describes a probable mistake, such as an unknown config field, that does not put the
 	// agent out of sync.
 	Warning string `json:"warning,omitzero"`
+	// Starting is true while the agent has yet to reach its state with its current config.
+	Starting bool `json:"starting,omitzero"`
+	// Held is true if the hive does not apply the agent's entry in a restored declaration; see [Restored].
+	Held bool `json:"held,omitzero"`
 }
 
 // Observed holds the results of a hive's monitoring of one agent.

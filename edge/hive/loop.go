@@ -2,7 +2,6 @@ package hive
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"muster/edge/hive/runner"
@@ -129,9 +128,7 @@ func (h *Hive) watchBuckets(ctx context.Context) {
 			h.learnAddress(local)
 			before := h.plan.revision
 			if h.applyUpdate(h.plan, s) {
-				h.store.setDeclaration(h.plan.revision, s.Revision.Value, h.now())
-			} else if h.plan.differences != nil && h.store != nil && !h.plan.fromCache {
-				h.startOffline() // the cached declaration is newer than the restored one
+				h.store.setDeclaration(h.plan.revision, []byte(h.plan.lastRecord), h.now())
 			}
 			if h.plan.revision != before {
 				h.plan.changedAt = h.now()
@@ -152,17 +149,16 @@ func (c Config) applyUpdate(p *plan, update runtime.Sight) bool {
 		p.removeDeclaration()
 		return true
 	case update.Revision.Absent(): // never declared, deleted by hand, or declared after a restored backup
-		p.differences = nil
 		c.Log.Info("this hive has no declaration; leaving agents unchanged")
 	default:
-		if err := p.setDeclaration(update.Revision.Revision, update.Revision.Value); errors.Is(err, errHeld) {
-			c.Log.Warn("the declaration was restored from a backup; keeping the previous one", "cause", p.restoreHold.problem(c.Name))
-			return false
-		} else if err != nil {
+		if err := p.setDeclaration(update.Revision.Revision, update.Revision.Value); err != nil {
 			c.Log.Error("the declaration is invalid; leaving agents unchanged", "cause", err)
 			return false
 		}
 		c.Log.Info("applying declaration", "revision", update.Revision.Revision)
+		for name, effect := range p.held {
+			c.Log.Warn("the declaration was restored from a backup; holding an agent", "agent", name, "would", effect)
+		}
 		return true
 	}
 	return false
@@ -175,7 +171,7 @@ func (h *Hive) startOffline() {
 	case cached.Revision == 0 || h.plan.setCachedDeclaration(cached.Revision, []byte(cached.Record)) != nil:
 		h.Log.Warn("the declaration is unavailable and the store has no copy; leaving agents unchanged")
 	default:
-		h.Log.Warn("the declaration is unavailable or on hold; applying the copy cached in the store",
+		h.Log.Warn("the declaration is unavailable; applying the copy cached in the store",
 			"from_store", true, "revision", cached.Revision, "age", h.now().Sub(cached.SeenAt).Round(time.Second).String())
 		h.plan.scheduleReport(h.now())
 	}

@@ -144,14 +144,14 @@ func (p *plan) agent(name string) *agent {
 // setDeclaration applies a revision of the live declaration, as received from NATS. An unreadable
 // record changes nothing. An agent whose declared state is unreadable is left alone. So is an agent
 // that is missing from the record, unless the hive started it from the cached declaration; such an
-// agent is stopped. It returns errHeld, and changes nothing, if holdRestored holds the record.
+// agent is stopped. An agent that holdRestored holds keeps its previous entry.
 func (p *plan) setDeclaration(revision uint64, record []byte) error {
 	declared, err := parseDeclaration(record)
 	if err != nil {
 		return fmt.Errorf("read declaration of revision %d: %w", revision, err)
 	}
-	if p.holdRestored(revision, record, declared) {
-		return errHeld
+	if record, err = p.holdRestored(revision, record, declared); err != nil {
+		return fmt.Errorf("hold the agents of restored revision %d: %w", revision, err)
 	}
 	p.seenLive, p.fromCache, p.lastRecord, p.lastRevision = true, false, string(record), revision
 	p.setDesired(revision, declared)
@@ -178,8 +178,9 @@ func (p *plan) setDesired(revision uint64, declared map[string]declaredAgent) {
 			a.desiredConfig, a.reportedDestroyed = d.config, a.reportedDestroyed && d.state == wire.Destroyed
 			// A cached declaration may be older than the agent's data, and its "replaces" value
 			// must not destroy newer data. So use that value only if the data's revision was saved
-			// on disk and is no higher than the cached declaration's.
-			if !p.fromCache || a.revisionOnDisk && a.dataRevision <= revision {
+			// on disk and is no higher than the cached declaration's. A held agent's value has the
+			// revision numbers from before a restore.
+			if (!p.fromCache || a.revisionOnDisk && a.dataRevision <= revision) && p.held[a.name] == "" {
 				p.applyReplaces(a, d.replaces)
 			}
 		}
@@ -213,7 +214,7 @@ func (p *plan) resetForNewGoal(a *agent) {
 	if a.hadGoal {
 		a.restarts, a.previous = 0, nil // previous: the entry in the previous hive process's report
 	}
-	a.hadGoal = true
+	a.hadGoal, a.starting = true, true
 	p.updateBackend(a)
 }
 

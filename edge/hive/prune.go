@@ -11,7 +11,7 @@ func (p *plan) prune() (names []string) {
 		return nil
 	}
 	p.sorted = slices.DeleteFunc(p.sorted, func(a *agent) bool {
-		if a.declared || a.desiredState != "" || a.running || a.change != nil || a.fetching != "" {
+		if a.declared || p.held[a.name] != "" || a.desiredState != "" || a.running || a.change != nil || a.fetching != "" {
 			return false
 		}
 		// Clear the agent's config, so that the hive does not fall back on it if the agent is

@@ -52,13 +52,14 @@ func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 	}
 	h.reports.nextAt = time.Time{}
 	r := h.plan.report(now)
-	// Add this process's identifier and the hive-wide problems: a restored declaration on hold, a
-	// second hive process with the same name, or a failure to save state to disk.
-	r.Process, r.Problem = h.duplicate.self, joinProblems(h.plan.restoreHold.problem(h.Name), joinProblems(h.duplicate.problem(), h.store.problem()))
+	// Add this process's identifier and the hive-wide problems: a second hive process with the same
+	// name, or a failure to save state to disk.
+	r.Process, r.Problem = h.duplicate.self, joinProblems(h.duplicate.problem(), h.store.problem())
 	r.Features = agentconfig.Features() // the config features that this release supports
 	if h.plan.runsConfigs {
 		r.Features = append(r.Features, wire.FeatureRunner)
 	}
+	h.plan.describeHolds(&r, h.Name)
 	h.plan.reportSent(r)
 	previous := h.reports.revision
 	h.tasks.Go(func() {

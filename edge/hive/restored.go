@@ -1,11 +1,9 @@
 package hive
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -15,104 +13,122 @@ import (
 	"muster/wire"
 )
 
-// This file protects agents (workloads) from a declaration (the hive's desired state) that was
-// restored from a backup, and so may be older than what runs on this host. It performs no I/O.
+// This file protects agents from a declaration that was restored from a backup, and so may be older
+// than what runs on this host. It performs no I/O.
 
-// restoreHold is the part of plan, the hive's state machine, that tracks restores.
+// restoreHold is the part of the plan that tracks restores.
 type restoreHold struct {
-	lastRecord   string   // the last declaration that this process or an earlier one applied; "" if unknown
-	lastRevision uint64   // its revision; 0 if unknown
-	differences  []string // why the hive does not apply the live declaration; nil if it does
+	// lastRecord is the last declaration that this process or an earlier one applied, or "" if that is
+	// unknown. While agents are held, it is a heldRecord.
+	lastRecord   string
+	lastRevision uint64            // its revision; 0 if unknown
+	held         map[string]string // what the live declaration would do to each held agent
 }
 
-var errHeld = errors.New("the restored declaration has not been accepted")
+// heldRecord is a declaration in which the held agents have their entries from before the restore.
+type heldRecord struct {
+	Agents   map[string]heldEntry `json:"agents"`
+	Restored wire.Restored        `json:"restored"`
+	Held     []string             `json:"held"`
+}
 
-// maxShownDifferences limits the length of the hive's problem text.
-const maxShownDifferences = 8
+type heldEntry struct {
+	State    wire.State  `json:"state"`
+	Config   wire.Config `json:"config,omitzero"`
+	Replaces uint64      `json:"replaces,omitzero"`
+}
 
-// restoreMark returns the mark of a declaration, or the zero value if it has no readable one.
-func restoreMark(record []byte) (mark wire.Restored) {
+// restoreMark returns the mark of a declaration and, if it is a heldRecord, the held agents. Each is
+// the zero value if it is missing or unreadable.
+func restoreMark(record []byte) (mark wire.Restored, held []string) {
 	_ = store.EachMember(record, func(name string, _, value jsontext.Value) error { // parseDeclaration reports errors
-		if name == "restored" && json.Unmarshal(value, &mark) != nil {
-			mark = wire.Restored{}
+		if name == "restored" && json.Unmarshal(value, &mark) != nil || name == "held" && json.Unmarshal(value, &held) != nil {
+			mark, held = wire.Restored{}, nil
 		}
 		return nil
 	})
-	return mark
+	return mark, held
 }
 
 // isOldRemoval reports whether the removal of the declaration at the given revision is older than
 // the last declaration that the hive applied. Only a restore can bring such a removal back.
 func (r restoreHold) isOldRemoval(revision uint64) bool { return revision < r.lastRevision }
 
-// holdRestored reports whether the hive must not apply a live declaration yet: it was restored
-// since the hive last applied one, it would change an agent, and no operator has accepted it.
-// declared is the parsed record.
-func (p *plan) holdRestored(revision uint64, record []byte, declared map[string]declaredAgent) bool {
-	p.differences = nil
-	mark := restoreMark(record)
-	if mark.ID == "" || mark.ID == restoreMark([]byte(p.lastRecord)).ID {
-		return false
+// holdRestored decides which agents of a live declaration to hold, and returns the record to apply. The
+// first declaration after a restore can hold any agent, and later ones can only release agents.
+func (p *plan) holdRestored(revision uint64, record []byte, declared map[string]declaredAgent) ([]byte, error) {
+	p.held = map[string]string{}
+	mark, _ := restoreMark(record)
+	lastMark, names := restoreMark([]byte(p.lastRecord))
+	if mark.ID == "" || mark.ID == lastMark.ID && len(names) == 0 {
+		return record, nil
 	}
-	// Revision numbers above the backup's are being used for the second time, so "replaces" says
-	// nothing about data that is newer than the backup. Such data is retained.
-	newerThanBackup := func(a *agent) bool { return a.dataRevision > mark.Revision }
-	if !mark.Accepted {
-		p.differences = p.compareRestored(mark.ID, declared, func(a *agent, replaces uint64) bool {
-			return !newerThanBackup(a) && a.replacedBy(replaces, revision)
-		})
-	}
-	if p.differences != nil {
-		return true
-	}
-	for _, a := range p.sorted {
-		if newerThanBackup(a) {
-			a.settled = declared[a.name].replaces
-		}
-	}
-	return false
-}
-
-// compareRestored describes how applying restored would change each agent. It omits the version of an
-// app that was created after the restore with the given ID. destroysData reports whether a "replaces"
-// value would destroy an agent's data.
-func (p *plan) compareRestored(id string, restored map[string]declaredAgent, destroysData func(a *agent, replaces uint64) bool) (differences []string) {
 	last, err := parseDeclaration([]byte(p.lastRecord))
-	if err != nil {
-		// The runner knows every agent on this host, whereas hooks may have left anything.
-		if p.hasRunner && !slices.ContainsFunc(p.sorted, func(a *agent) bool { return a.running || a.revisionOnDisk }) {
-			return nil
-		}
-		return []string{"the hive has no copy of its previous declaration"}
+	if mark.ID != lastMark.ID {
+		names = slices.Concat(slices.Collect(maps.Keys(last)), slices.Collect(maps.Keys(declared)))
 	}
-	names := slices.Concat(slices.Collect(maps.Keys(last)), slices.Collect(maps.Keys(restored)))
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		from, to, a := last[name], restored[name], p.agents[name]
-		stamp, _ := agentconfig.StampOf(wire.Config(to.config))
-		switch {
-		case from.state == wire.Destroyed && (to.state == "" || to.state == wire.Destroyed):
-		case to.state == "":
-			differences = append(differences, name+" would be undeclared")
-		case from.state != to.state:
-			differences = append(differences, fmt.Sprintf("%s would be %s", name, to.state))
-		case a != nil && from.replaces != to.replaces && destroysData(a, to.replaces):
-			differences = append(differences, name+" would be recreated without its data")
-		case stamp.Restore != id && !equalConfigs(from.config, to.config):
-			differences = append(differences, name+" would get another config")
+	// The runner knows every agent on this host, whereas hooks may have left anything.
+	isEmpty := err != nil && p.hasRunner && !slices.ContainsFunc(p.sorted, func(a *agent) bool { return a.running || a.revisionOnDisk })
+	for _, name := range names {
+		a, to := p.agent(name), declared[name]
+		// Revision numbers above the backup's are being used for the second time, so "replaces" says
+		// nothing about data that is newer than the backup. Such data is retained.
+		isNewer := a.dataRevision > mark.Revision
+		if effect := holdReason(mark, last[name], to, !isNewer && a.replacedBy(to.replaces, revision)); effect != "" && !isEmpty {
+			p.held[name] = effect
+		} else if isNewer {
+			a.settled = to.replaces
 		}
 	}
-	return differences
+	if len(p.held) == 0 {
+		return record, nil
+	}
+	merged := heldRecord{map[string]heldEntry{}, mark, slices.Sorted(maps.Keys(p.held))}
+	for name := range p.held {
+		if declared[name] = last[name]; last[name].state == "" {
+			delete(declared, name)
+		}
+	}
+	for name, d := range declared {
+		merged.Agents[name] = heldEntry{d.state, wire.Config(d.config), d.replaces}
+	}
+	return json.Marshal(merged, json.Deterministic(true), jsontext.PreserveRawStrings(true), jsontext.AllowDuplicateNames(true))
 }
 
-// problem describes a hold for the report of the named hive, or returns "".
-func (r restoreHold) problem(hive string) string {
-	if r.differences == nil {
+// heldByApp is the reason to hold an agent that only its app may release. Accepting a declaration has
+// no health gate, and could give every instance of the app a version that no longer works.
+const heldByApp = "get another version"
+
+// holdReason returns what the restored entry would do to an agent, or "" if the hive may apply it.
+// destroysData is true if its "replaces" value applies to the agent's data.
+func holdReason(mark wire.Restored, last, restored declaredAgent, destroysData bool) string {
+	stamp, _ := agentconfig.StampOf(wire.Config(restored.config))
+	isOld := stamp.Restore != mark.ID && !equalConfigs(last.config, restored.config)
+	switch {
+	case isOld && stamp.Version != 0 && last.state == wire.Up && restored.state == wire.Up && !destroysData:
+		return heldByApp
+	case mark.Accepted, last.state == wire.Destroyed && restored.state == "", last.state == restored.state && (last.state == "" || last.state == wire.Destroyed):
 		return ""
+	case restored.state == "":
+		return "be undeclared"
+	case last.state != restored.state && (last.state != "" || stamp.Restore != mark.ID):
+		return "be " + string(restored.state)
+	case last.replaces != restored.replaces && destroysData:
+		return "be recreated without its data"
+	case isOld:
+		return "get another config"
 	}
-	text := strings.Join(r.differences[:min(len(r.differences), maxShownDifferences)], ", ")
-	if more := len(r.differences) - maxShownDifferences; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
+	return ""
+}
+
+// describeHolds adds the held agents to a report of the named hive.
+func (r restoreHold) describeHolds(report *wire.Report, hive string) {
+	for name, effect := range r.held {
+		entry, advice := report.Agents[name], "correct the declaration, or run: muster declare accept "+hive
+		if effect == heldByApp {
+			advice = "set the secrets that have changed since the backup, and apply the app's newest files"
+		}
+		entry.Held, entry.Error = true, joinProblems(fmt.Sprintf("held after a restore, because %s would %s; %s", name, effect, advice), entry.Error)
+		report.Agents[name] = entry
 	}
-	return fmt.Sprintf("the restored declaration is not applied: %s; correct it, or run: muster declare accept %s", text, hive)
 }

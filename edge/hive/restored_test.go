@@ -1,9 +1,10 @@
 package hive
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,6 +17,22 @@ func restoredAt(record []byte, revision uint64, accepted bool) []byte {
 	return fmt.Appendf(record[:len(record)-1:len(record)-1], `,"restored":{"id":"r","revision":%d,"accepted":%t}}`, revision, accepted)
 }
 
+// holds describes the held agents.
+func (s *scenario) holds() string {
+	var all []string
+	for _, name := range slices.Sorted(maps.Keys(s.held)) {
+		all = append(all, name+" would "+s.held[name])
+	}
+	return strings.Join(all, ", ")
+}
+
+func (s *scenario) restoreTo(t *testing.T, revision uint64, record []byte, accepted bool) {
+	t.Helper()
+	if err := s.setDeclaration(revision, restoredAt(record, 5, accepted)); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestRestored_HoldsUntilAccepted(t *testing.T) {
 	for restored, want := range map[string]string{
 		"a:up:1 b:destroyed":      "",
@@ -24,27 +41,56 @@ func TestRestored_HoldsUntilAccepted(t *testing.T) {
 		"a:offline:1":             "a would be offline",
 		"a:up:2":                  "a would get another config",
 		"b:up":                    "a would be undeclared, b would be up",
+		"a:up:1 c:up":             "c would be up",
 	} {
 		s := &scenario{newPlan(), start}
 		mustDeclare(t, s.plan, 9, "a:up:1 b:destroyed")
 		s.applyDue()
-		err := s.setDeclaration(6, restoredAt(declared(restored), 5, false))
-		if got := strings.Join(s.differences, ", "); got != want || errors.Is(err, errHeld) != (want != "") || s.applyDue() != "" {
-			t.Errorf("%s: differences %q, want %q; %v", restored, got, want, err)
+		for revision := range uint64(2) {
+			if s.restoreTo(t, 6+revision, declared(restored), false); s.holds() != want || s.applyDue() != "" {
+				t.Errorf("%s: holds %q, want %q", restored, s.holds(), want)
+			}
+			s.prune()
 		}
-		if err := s.setDeclaration(7, restoredAt(declared(restored), 5, true)); err != nil || s.revision != 7 || s.restoreHold.problem("h") != "" {
-			t.Errorf("%s is not applied after it was accepted: %v", restored, err)
+		report := s.report(s.now)
+		s.describeHolds(&report, "h")
+		s.reportSent(report)
+		for name, a := range report.Agents {
+			if isHeld := strings.Contains(want, name+" would"); a.Held != isHeld || strings.Contains(a.Error, "muster declare accept h") != isHeld {
+				t.Errorf("%s: %s is reported as %+v", restored, name, a)
+			}
+		}
+		if s.restoreTo(t, 8, declared(restored), true); s.holds() != "" {
+			t.Errorf("%s is not applied after it was accepted: %s", restored, s.holds())
 		}
 	}
 }
 
-func TestRestored_AppliesAnAppsLaterVersion(t *testing.T) {
-	for restore, want := range map[string]error{"r": nil, "earlier": errHeld} {
-		s := &scenario{newPlan(), start}
-		mustDeclare(t, s.plan, 9, "a:up:1")
-		record := fmt.Appendf(nil, `{"agents":{"a":{"state":"up","config":{"muster_app":{"version":2,"restore":%q}}}}}`, restore)
-		if err := s.setDeclaration(6, restoredAt(record, 5, false)); !errors.Is(err, want) {
-			t.Errorf("a version from after the restore %q: %v", restore, err)
+func TestRestored_HoldsOnlyTheAgentsThatDiffer(t *testing.T) {
+	s := &scenario{newPlan(), start}
+	mustDeclare(t, s.plan, 9, "a:up b:up")
+	s.applyDue()
+	s.restoreTo(t, 6, declared("a:destroyed b:up"), false)
+	if s.restoreTo(t, 7, declared("a:destroyed b:offline"), false); s.applyDue() != "b:offline" {
+		t.Error("a later change to the other agent was not applied")
+	}
+	restarted := &scenario{newPlan(), start}
+	restarted.restore(savedState{Revision: s.revision, Record: s.lastRecord, Agents: s.checkpoints()})
+	restarted.restoreTo(t, 8, declared("a:destroyed b:paused"), false)
+	if got := restarted.applyDue(); got != "a:up b:paused" || restarted.holds() != "a would be destroyed" {
+		t.Errorf("after a restart, the hive applies %q and holds %q", got, restarted.holds())
+	}
+}
+
+func TestRestored_OnlyItsAppReleasesAnAppsAgent(t *testing.T) {
+	for restore, want := range map[string]string{"r": "", "earlier": "a would " + heldByApp} {
+		for _, accepted := range []bool{false, true} {
+			s := &scenario{newPlan(), start}
+			mustDeclare(t, s.plan, 9, "a:up:1")
+			record := fmt.Appendf(nil, `{"agents":{"a":{"state":"up","config":{"muster_app":{"version":2,"restore":%q}}}}}`, restore)
+			if s.restoreTo(t, 6, record, accepted); s.holds() != want {
+				t.Errorf("a version from after the restore %q: holds %q", restore, s.holds())
+			}
 		}
 	}
 }
@@ -53,8 +99,8 @@ func TestRestored_HoldsOnlyOnce(t *testing.T) {
 	s := &scenario{newPlan(), start}
 	mustDeclare(t, s.plan, 9, "a:up")
 	for i, agents := range []string{"a:up", "a:destroyed"} {
-		if err := s.setDeclaration(uint64(6+i), restoredAt(declared(agents), 5, false)); err != nil {
-			t.Errorf("%s: %v", agents, err)
+		if s.restoreTo(t, uint64(6+i), declared(agents), false); s.holds() != "" {
+			t.Errorf("%s: holds %q", agents, s.holds())
 		}
 	}
 }
@@ -62,9 +108,10 @@ func TestRestored_HoldsOnlyOnce(t *testing.T) {
 func TestRestored_WithoutPreviousDeclaration(t *testing.T) {
 	withAgent := runnerPlan()
 	withAgent.adopt("a", 9, start)
-	for p, want := range map[*plan]error{runnerPlan(): nil, withAgent: errHeld, newPlan(): errHeld} {
-		if err := p.setDeclaration(6, restoredAt(declared("a:destroyed"), 5, false)); !errors.Is(err, want) {
-			t.Errorf("runner %t with %d agents: %v", p.hasRunner, len(p.agents), err)
+	for p, want := range map[*plan]bool{runnerPlan(): false, withAgent: true, newPlan(): true} {
+		s := &scenario{p, start}
+		if s.restoreTo(t, 6, declared("a:destroyed"), false); (s.holds() != "") != want || want && s.applyDue() != "" {
+			t.Errorf("runner %t with %d agents: holds %q", p.hasRunner, len(p.agents), s.holds())
 		}
 	}
 }
@@ -77,11 +124,11 @@ func TestRestored_CreateKeepsNewerData(t *testing.T) {
 		mustDeclare(t, s.plan, dataRevision, "a:up")
 		s.applyDue()
 		record := []byte(`{"agents":{"a":{"state":"up","replaces":7}}}`)
-		if err := s.setDeclaration(8, restoredAt(record, 5, false)); errors.Is(err, errHeld) != (want != "") {
-			t.Errorf("data of revision %d: %v", dataRevision, err)
+		if s.restoreTo(t, 8, record, false); (s.holds() != "") != (want != "") || s.applyDue() != "" {
+			t.Errorf("data of revision %d: holds %q", dataRevision, s.holds())
 		}
-		if err := s.setDeclaration(9, restoredAt(record, 5, true)); err != nil || s.applyDue() != want {
-			t.Errorf("data of revision %d: want %q; %v", dataRevision, want, err)
+		if s.restoreTo(t, 9, record, true); s.applyDue() != want {
+			t.Errorf("data of revision %d: want %q", dataRevision, want)
 		}
 	}
 }

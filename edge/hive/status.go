@@ -23,6 +23,7 @@ type status struct {
 	reportedState wire.State // the applied state once nothing is pending (see updateStatus), and unknown otherwise
 	since         time.Time  // when reportedState last changed
 	restarts      int
+	starting      bool      // reportedState has not become a known one since the goal or config changed
 	adoptedStart  time.Time // start time of a process adopted from an earlier hive process; else zero
 	// nil once reportedState has been other than unknown, or the agent's goal or config has changed
 	previous *previousStatus
@@ -64,7 +65,7 @@ func (p *plan) updateStatus(a *agent, now time.Time) {
 		return
 	}
 	if a.reportedState, a.since = state, now; state != wire.StateUnknown {
-		a.changedAt, p.changedAt = now, now
+		a.changedAt, p.changedAt, a.starting = now, now, false
 	}
 	p.scheduleReport(now)
 	if prev := a.previous; prev != nil && state != wire.StateUnknown {
@@ -130,7 +131,7 @@ func (p *plan) report(now time.Time) wire.Report {
 // on the host. If shell commands manage the agents instead of the built-in runner, the hive sees no
 // processes and relies on the last applied state.
 func (p *plan) isReported(a *agent) bool {
-	return a.declared || a.desiredState != "" || a.running || !p.hasRunner && a.state != wire.StateUnknown && a.state != wire.Destroyed
+	return a.declared || p.held[a.name] != "" || a.desiredState != "" || a.running || !p.hasRunner && a.state != wire.StateUnknown && a.state != wire.Destroyed
 }
 
 // report returns the agent's entry in the report, without its Observed field.
@@ -140,7 +141,7 @@ func (a *agent) report(now time.Time) wire.ReportAgent {
 		config = a.desiredConfig // the same JSON value, but hashed as it was declared
 	}
 	problem := joinProblems(joinProblems(a.rejected, a.fetchProblem()), a.errorText(now))
-	return wire.ReportAgent{State: a.reportedState, Error: problem, Warning: a.warningText(), ConfigHash: wire.Config(config).Hash()}
+	return wire.ReportAgent{State: a.reportedState, Error: problem, Warning: a.warningText(), ConfigHash: wire.Config(config).Hash(), Starting: a.starting && a.reportedState == wire.StateUnknown}
 }
 
 // warningText explains a drain in progress (the wait between deregistering the agent and stopping

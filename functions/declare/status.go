@@ -139,6 +139,9 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 		if diagnosis.AttentionOf(r.Observed).Kind != "" {
 			s.NeedsAttention = append(s.NeedsAttention, a.name)
 		}
+		if r.Held { // callers of earlier releases look for a hold here
+			s.Problem = cmp.Or(s.Problem, r.Error)
+		}
 		s.InSync = s.InSync && agentStatus.InSync
 		s.Agents[a.name] = agentStatus
 	}

@@ -20,7 +20,7 @@ func (f *function) checkDeclared(ctx context.Context, user, hive, agent, service
 		return nil
 	}
 	r, err := store.Read(ctx, f.Wanted, hive)
-	if err == nil && f.isOnHold(ctx, hive, r.Value) {
+	if err == nil && f.isOnHold(ctx, hive, agent, r.Value) {
 		return nil
 	}
 	// A hive keeps running the last valid config while the declared one is invalid, so look back.
@@ -40,19 +40,23 @@ func (f *function) checkDeclared(ctx context.Context, user, hive, agent, service
 	return wire.Invalid("service", "the declaration of hive %s does not make agent %s a backend of %s", hive, agent, service)
 }
 
-// isOnHold reports whether a hive does not apply its declaration because that was restored from a
+// isOnHold reports whether a hive does not apply an agent's entry because that was restored from a
 // backup; see [wire.Restored]. The hive then runs a newer one, which the cluster has lost. A hive
-// cannot pretend this unnoticed, because the problem in its report shows in `muster status`.
-func (f *function) isOnHold(ctx context.Context, hive string, declaration []byte) bool {
+// cannot pretend this unnoticed, because its report shows in `muster status`. An older hive holds its
+// whole declaration, and reports that as a problem.
+func (f *function) isOnHold(ctx context.Context, hive, agent string, declaration []byte) bool {
 	var record struct {
 		Restored wire.Restored `json:"restored"`
 	}
-	if json.Unmarshal(declaration, &record) != nil || record.Restored.ID == "" || record.Restored.Accepted {
+	if json.Unmarshal(declaration, &record) != nil || record.Restored.ID == "" {
 		return false
 	}
 	var report wire.Report
 	stored, err := store.Read(ctx, f.Reported, hive)
-	return err == nil && json.Unmarshal(stored.Value, &report) == nil && report.Problem != ""
+	if err != nil || json.Unmarshal(stored.Value, &report) != nil {
+		return false
+	}
+	return report.Agents[agent].Held && report.Agents[agent].Error != "" || report.Problem != "" && !record.Restored.Accepted
 }
 
 // declaredService returns the service in an agent's config. settled is false if a hive would reject
