@@ -45,6 +45,9 @@ func TestClient_HasACallForEachOp(t *testing.T) {
 				reply = reflect.TypeFor[wire.RackStatus]() // the same as callers read it
 			}
 			name := strings.ToUpper(op.Name[:1]) + op.Name[1:]
+			if _, ok := calls[fn.Name].MethodByName(name + "With"); ok { // the op was released without a body
+				name += "With"
+			}
 			m, ok := calls[fn.Name].MethodByName(name)
 			if !ok {
 				t.Errorf("package client has no call %s for %s.%s", name, fn.Name, op.Name)

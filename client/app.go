@@ -38,10 +38,15 @@ func (c AppCalls) Apply(ctx context.Context, app string, body wire.AppApply) (*w
 	return call[wire.AppChanged](ctx, c.f, "apply", body, app)
 }
 
-// Rollback returns an app to its last good version or, if that is the newest, to the one before. It is
-// not idempotent, so use [WithRequestID] to retry it.
+// Rollback returns an app to its last good version or, if that is the newest, to the last one with a
+// different config. Once that has ended, another call undoes it, so use [WithRequestID] to retry.
 func (c AppCalls) Rollback(ctx context.Context, app string) (*wire.AppChanged, error) {
-	return call[wire.AppChanged](ctx, c.f, "rollback", nil, app)
+	return c.RollbackWith(ctx, app, wire.AppRollback{})
+}
+
+// RollbackWith is [AppCalls.Rollback] with a choice of the version and its secrets.
+func (c AppCalls) RollbackWith(ctx context.Context, app string, body wire.AppRollback) (*wire.AppChanged, error) {
+	return call[wire.AppChanged](ctx, c.f, "rollback", body, app)
 }
 
 // Restart restarts an app in a rollout, with the newest versions of its secrets.

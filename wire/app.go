@@ -51,6 +51,17 @@ type AppChanged struct {
 	App     string `json:"app"`
 	Version int    `json:"version"` // the version that the hives should now get; 0 if there is none
 	Changed bool   `json:"changed"`
+	// RollbackTo is set in the reply to app.rollback. It is the good version whose config the hives get.
+	RollbackTo int `json:"rollback_to,omitzero"`
+}
+
+// AppRollback is the request body of app.rollback.
+type AppRollback struct {
+	// To is the good version to return to. The default is the last good one or, if that is the newest,
+	// the last one with a different config.
+	To int `json:"to,omitzero"`
+	// OldSecrets also returns to that version's secrets, instead of keeping the ones that are in service.
+	OldSecrets bool `json:"old_secrets,omitzero"`
 }
 
 // AppPlan is the reply to app.plan. It describes what app.apply would do.
@@ -83,7 +94,7 @@ const (
 	AppWaiting     = "waiting"      // no selected hive can run the app
 	AppUpdating    = "updating"     // a rollout or another change to the hives is under way
 	AppRollingBack = "rolling_back" // the hives are returning to the last good version
-	AppFailed      = "failed"       // the newest version has failed, and any rollback has ended
+	AppFailed      = "failed"       // the newest version has failed, and any rollback has ended or halted
 	AppPaused      = "paused"       // the app was restored from a backup, or its rollout is paused
 	AppRemoving    = "removing"     // the agents are being set offline, or their hives have yet to confirm that
 	AppUnreadable  = "unreadable"   // the app's record is corrupt
@@ -92,7 +103,7 @@ const (
 // States of an app on one hive.
 const (
 	AppHiveHealthy     = "healthy"     // in sync with the good version or the one being rolled out
-	AppHiveUnhealthy   = "unhealthy"   // out of sync
+	AppHiveUnhealthy   = "unhealthy"   // out of sync, or crashing repeatedly
 	AppHiveSilent      = "silent"      // no recent report
 	AppHivePending     = "pending"     // the app has yet to declare, update or stop the agent
 	AppHiveDrifted     = "drifted"     // the agent's config or state was changed by hand
@@ -106,10 +117,15 @@ type AppLine struct {
 	App   string `json:"app"`
 	State string `json:"state"` // one of the App constants, such as [AppHealthy]
 	// Version is the newest version, and Good the newest one whose rollout has succeeded, or 0.
-	Version int    `json:"version"`
-	Good    int    `json:"good"`
-	Hives   int    `json:"hives"`   // the number of selected hives
-	Healthy int    `json:"healthy"` // the number of healthy ones
+	Version int `json:"version"`
+	Good    int `json:"good"`
+	Hives   int `json:"hives"`   // the number of selected hives
+	Healthy int `json:"healthy"` // the number of healthy ones
+	// Serving is the number of hives that report the agent up, with any version.
+	Serving int `json:"serving"`
+	// Down is true if a version has been good, the agent should be up, and no hive can be serving it.
+	// State then says what Muster is doing about that.
+	Down    bool   `json:"down,omitzero"`
 	Owner   string `json:"owner"`
 	Message string `json:"message"` // why the app is not healthy, or what it is waiting for
 }
@@ -149,7 +165,10 @@ type AppAgent struct {
 	Hive    string `json:"hive"`
 	State   string `json:"state"`   // one of the AppHive constants
 	Version int    `json:"version"` // the declared version; 0 if the config is not from a version
-	Detail  string `json:"detail"`
+	// Restarts and LastExit are those of the agent's current config; see [Observed].
+	Restarts int    `json:"restarts"`
+	LastExit string `json:"last_exit,omitzero"`
+	Detail   string `json:"detail"`
 }
 
 // AppChange is one entry of an app's history.

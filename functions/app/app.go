@@ -87,17 +87,21 @@ func New(deps Deps) runtime.Function {
 				Name: "apply", Description: "creates or changes an app", IDs: app, Changes: true, Command: spec.Command{Hidden: true}, // see muster apply
 				Codes: writeCodes(wire.SecretNotFound, wire.FileNotFound),
 			}, f.apply),
-			runtime.NewOp[struct{}, wire.AppChanged](runtime.Op{
-				Name: "rollback", Description: "returns to the last good version or, if that is the newest, to the one before", IDs: app, Changes: true,
-				Codes: writeCodes(wire.AppNotFound), Command: named,
+			runtime.NewOp[wire.AppRollback, wire.AppChanged](runtime.Op{
+				Name: "rollback", Description: "returns to the last good version or, if that is the newest, to the config before", IDs: app, Changes: true,
+				Codes: writeCodes(wire.AppNotFound, wire.SecretNotFound, wire.FileNotFound),
+				Command: spec.Command{Examples: []string{"web", "web --to 3 --old-secrets"}, Help: map[string]string{
+					"to":          "Return to this good version; muster app status lists them.",
+					"old_secrets": "Also return to that version's secrets, instead of keeping those in service.",
+				}},
 			}, f.rollBack),
 			runtime.NewOp[struct{}, wire.AppChanged](runtime.Op{
 				Name: "restart", Description: "restarts the app in a rollout, with the newest versions of its secrets", IDs: app, Changes: true,
 				Codes: writeCodes(wire.AppNotFound, wire.SecretNotFound), Command: named,
 			}, f.restart),
 			runtime.NewOp[struct{}, wire.AppChanged](runtime.Op{
-				Name: "resume", Description: "continues an app that was restored from a backup", IDs: app, Changes: true,
-				Codes: writeCodes(wire.AppNotFound), Command: named,
+				Name: "resume", Description: "continues an app that was restored from a backup, with the backup's version", IDs: app, Changes: true,
+				Codes: writeCodes(wire.AppNotFound, wire.SecretNotFound, wire.FileNotFound), Command: named,
 			}, f.resume),
 			runtime.NewOp[wire.AppRemove, wire.AppChanged](runtime.Op{
 				Name: "remove", Description: "sets the app's agents offline, keeps their data, and deletes the app", IDs: app, Changes: true, Codes: writeCodes(),
@@ -112,29 +116,25 @@ func (f *function) now() time.Time { return f.bucket.Now() }
 
 // update applies a user's change to an app, which may not exist.
 func (f *function) update(ctx context.Context, name string, origin store.Origin, change func(*machine.App, machine.Caller) error) (any, error) {
+	reply, _, err := f.change(ctx, name, origin, change)
+	return reply, err
+}
+
+// change is like update, and also returns the resulting app.
+func (f *function) change(ctx context.Context, name string, origin store.Origin, change func(*machine.App, machine.Caller) error) (wire.AppChanged, *machine.App, error) {
 	result, err := f.records.UpdateAlone(ctx, name, origin, func(a *machine.App, _ store.Position) (store.Verdict, error) {
 		before := a.Encode()
 		err := change(a, machine.Caller{By: origin.By, Now: f.now()})
 		return store.Verdict{Changed: !bytes.Equal(a.Encode(), before)}, err
 	})
 	if err != nil {
-		return nil, err
+		return wire.AppChanged{}, nil, err
 	}
 	select {
 	case f.changed <- struct{}{}:
 	default:
 	}
-	return wire.AppChanged{App: name, Version: result.Doc.Wanted(), Changed: result.Changed}, nil
-}
-
-// updateExisting is like update, for an app that must exist and is not being removed.
-func (f *function) updateExisting(ctx context.Context, r *runtime.Request[struct{}], change func(*machine.App, machine.Caller) error) (any, error) {
-	return f.update(ctx, r.IDs[0], r.Origin, func(a *machine.App, c machine.Caller) error {
-		if err := a.CheckChangeable(r.IDs[0]); err != nil {
-			return err
-		}
-		return change(a, c)
-	})
+	return wire.AppChanged{App: name, Version: result.Doc.Wanted(), Changed: result.Changed}, result.Doc, nil
 }
 
 func (f *function) apply(ctx context.Context, r *runtime.Request[wire.AppApply]) (any, error) {
@@ -143,11 +143,8 @@ func (f *function) apply(ctx context.Context, r *runtime.Request[wire.AppApply])
 	}
 	// The checks run in the update, so that a retry gets the first outcome even if they would now fail.
 	return f.update(ctx, r.IDs[0], r.Origin, func(a *machine.App, c machine.Caller) error {
-		pinned, err := f.pin(ctx, r.Body.Config)
+		pinned, err := f.preparer(ctx)(r.Body.Config)
 		if err != nil {
-			return err
-		}
-		if err := f.checkFiles(ctx, pinned); err != nil {
 			return err
 		}
 		return a.Apply(r.Body, pinned, rand.Text(), c)
@@ -206,12 +203,35 @@ func (f *function) checkFiles(ctx context.Context, config wire.Config) error {
 	return nil
 }
 
-func (f *function) rollBack(ctx context.Context, r *runtime.Request[struct{}]) (any, error) {
-	return f.updateExisting(ctx, r, (*machine.App).RollBack)
+func (f *function) preparer(ctx context.Context) machine.Prepare {
+	return func(config wire.Config) (wire.Config, error) {
+		pinned, err := f.pin(ctx, config)
+		if err != nil {
+			return "", err
+		}
+		return pinned, f.checkFiles(ctx, pinned)
+	}
+}
+
+func (f *function) rollBack(ctx context.Context, r *runtime.Request[wire.AppRollback]) (any, error) {
+	reply, result, err := f.change(ctx, r.IDs[0], r.Origin, func(a *machine.App, c machine.Caller) error {
+		if err := a.CheckChangeable(r.IDs[0]); err != nil {
+			return err
+		}
+		return a.RollBack(r.Body, f.preparer(ctx), c)
+	})
+	if err != nil {
+		return nil, err
+	}
+	reply.RollbackTo = result.RollbackTarget()
+	return reply, nil
 }
 
 func (f *function) restart(ctx context.Context, r *runtime.Request[struct{}]) (any, error) {
-	return f.updateExisting(ctx, r, func(a *machine.App, c machine.Caller) error {
+	return f.update(ctx, r.IDs[0], r.Origin, func(a *machine.App, c machine.Caller) error {
+		if err := a.CheckChangeable(r.IDs[0]); err != nil {
+			return err
+		}
 		repinned, err := f.pin(ctx, agentconfig.Unpin(a.Current()))
 		if err != nil {
 			return err
@@ -230,8 +250,7 @@ func (f *function) resume(ctx context.Context, r *runtime.Request[struct{}]) (an
 				return wire.Errorf(wire.AppState, "only the app's rollout is paused; run: muster rollout resume %s", a.Run.Name)
 			}
 		}
-		a.Resume(c)
-		return nil
+		return a.Resume(f.preparer(ctx), c)
 	})
 }
 

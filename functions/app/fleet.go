@@ -40,7 +40,6 @@ type hive struct {
 	name string
 
 	revision   uint64 // of the declaration; 0 if there is none
-	declaredAt time.Time
 	unreadable bool
 	agents     []declaredAgent
 	// If the hive was removed, labels up to this revision are left over from before. See
@@ -57,6 +56,7 @@ type declaredAgent struct {
 	name string
 	insync.Declared
 	config machine.Config
+	since  time.Time // when the entry last changed, or else when the copy first read it
 }
 
 type describedConfig struct {
@@ -77,7 +77,10 @@ type report struct {
 type reportedAgent struct {
 	name string
 	insync.Reported
-	stateAge time.Duration // at the time of the report
+	stateAge          time.Duration // at the time of the report
+	starting, held    bool
+	restarts, crashes int
+	lastExit          string
 }
 
 func newFleet(bus *runtime.Bus) *fleet {
@@ -136,7 +139,8 @@ func (f *fleet) updater(set func(*hive, wire.Revision)) func(wire.Revision) {
 }
 
 func (f *fleet) setDeclaration(h *hive, r wire.Revision) {
-	h.revision, h.declaredAt, h.unreadable, h.agents, h.removedLabels = 0, r.Time, false, nil, 0
+	before := h.agents
+	h.revision, h.unreadable, h.agents, h.removedLabels = 0, false, nil, 0
 	if r.Absent() {
 		h.removedLabels, _ = strconv.ParseUint(r.First(wire.HeaderCELabels), 10, 64)
 		return
@@ -157,7 +161,11 @@ func (f *fleet) setDeclaration(h *hive, r wire.Revision) {
 			a.State = ""
 		}
 		config := f.describe(a.Config)
-		h.agents = append(h.agents, declaredAgent{name, insync.Declared{State: a.State, ConfigHash: config.hash, Replaces: a.Replaces}, config.Config})
+		agent := declaredAgent{name, insync.Declared{State: a.State, ConfigHash: config.hash, Replaces: a.Replaces}, config.Config, r.Time}
+		if i := slices.IndexFunc(before, func(b declaredAgent) bool { return b.name == name && b.Declared == agent.Declared }); i >= 0 {
+			agent.since = before[i].since
+		}
+		h.agents = append(h.agents, agent)
 	}
 }
 
@@ -187,9 +195,13 @@ func setReport(h *hive, r wire.Revision) {
 	}
 	h.report = &report{storedAt: r.Time, follows: decoded.WantedRevision, problem: shorten(decoded.Problem), features: decoded.Features}
 	for name, a := range decoded.Agents {
-		agent := reportedAgent{name, insync.Reported{State: a.State, ConfigHash: a.ConfigHash, Error: shorten(a.Error)}, math.MaxInt64}
-		if a.Observed != nil && a.Since != nil {
-			agent.stateAge = decoded.ReportedAt.Sub(*a.Since)
+		agent := reportedAgent{name: name, stateAge: math.MaxInt64, starting: a.Starting, held: a.Held}
+		agent.Reported = insync.Reported{State: a.State, ConfigHash: a.ConfigHash, Error: shorten(a.Error)}
+		if a.Observed != nil {
+			agent.restarts, agent.crashes, agent.lastExit = a.Restarts, a.Crashes, shorten(a.LastExit)
+			if a.Since != nil {
+				agent.stateAge = decoded.ReportedAt.Sub(*a.Since)
+			}
 		}
 		h.report.agents = append(h.report.agents, agent)
 	}
@@ -222,11 +234,12 @@ func (f *fleet) observe(app string, selector machine.Selector, rollouts map[stri
 		if at < 0 && !h.unreadable && !selector.Matches(labels) {
 			continue
 		}
-		observed := machine.Hive{Name: h.name, Labels: labels, Revision: h.revision, DeclaredFor: now.Sub(h.declaredAt), Unreadable: h.unreadable}
-		var agent declaredAgent
+		observed := machine.Hive{Name: h.name, Labels: labels, Revision: h.revision, Unreadable: h.unreadable}
+		agent := declaredAgent{name: app}
 		if at >= 0 {
 			agent = h.agents[at]
 			observed.State, observed.Config, observed.Unreadable = agent.State, agent.config, agent.State == ""
+			observed.DeclaredFor = now.Sub(agent.since)
 		}
 		if h.report != nil {
 			h.report.describe(&observed, agent, now)
@@ -245,5 +258,7 @@ func (r *report) describe(h *machine.Hive, agent declaredAgent, now time.Time) {
 	state := insync.Hive{Revision: h.Revision, HasReport: true, Follows: r.follows, Age: now.Sub(r.storedAt), Problem: r.problem}
 	h.HasReport, h.Features = true, r.features
 	h.WasActive = got.State != "" && got.State != wire.Offline && got.State != wire.Destroyed
+	h.Up, h.Starting, h.Held = got.State == wire.Up, got.starting, got.held
+	h.Restarts, h.Crashes, h.LastExit = got.restarts, got.crashes, got.lastExit
 	h.Sync, h.InSyncFor, h.Error = state.Agent(agent.Declared, got.Reported), got.stateAge, cmp.Or(got.Error, r.problem)
 }

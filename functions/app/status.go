@@ -94,6 +94,9 @@ func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err erro
 			if a.State == wire.AppHealthy && a.Message != "" { // some hives have drifted or are no longer selected
 				finding.State, finding.Grade = "healthy with exceptions", spec.UnderWay
 			}
+			if a.Down {
+				finding.State, finding.Grade = "down", spec.Wrong
+			}
 			sum.Add(finding)
 		}
 		if query.After = page.Next; query.After == "" {

@@ -13,6 +13,7 @@
 //
 //   - A hive gets a version that is not good only from a rollout.
 //   - The config of an agent that is up is replaced only by a rollout.
+//   - A catch-up that completes an automatic rollback leaves one instance until the good version serves.
 //   - A version that is failing on one hive reaches no further healthy hive through a catch-up.
 //   - An agent is stopped only if the app is removed, if the hive's own labels have changed, or by a
 //     prune after the selected hives are healthy.
@@ -42,10 +43,11 @@ type App struct {
 	Former []Selector `json:"former,omitempty"`
 	Prune  bool       `json:"prune,omitzero"`
 
-	// At least one of Candidate and Good is set. Other functions read the configs of all three.
+	// At least one of Candidate and Good is set. Other functions read the configs of all versions.
 	Candidate *Candidate `json:"candidate,omitzero"` // the newest version, until it is good or withdrawn
 	Good      *Version   `json:"good,omitzero"`
 	Previous  *Version   `json:"previous,omitzero"` // the good version before Good
+	Earlier   []Version  `json:"earlier,omitempty"` // older good versions, newest first; see [App.promote]
 	Versions  int        `json:"versions"`          // the number of the latest version
 
 	Run     *Run      `json:"run,omitzero"`      // the rollout that the app is following
@@ -65,6 +67,9 @@ type App struct {
 	CatchUpFailures []wire.RolloutHive `json:"catch_up_failures,omitempty"` // kept when it is retried
 
 	ChangedAt time.Time `json:"changed_at"` // time of the latest entry of Changes
+	// WithdrawnAt is when a rollback was last requested that needed no new version. Such a rollback may
+	// end at once, and a repeat of its request must not go back further.
+	WithdrawnAt time.Time `json:"withdrawn_at,omitzero"`
 
 	Removed bool   `json:"removed,omitzero"`
 	Paused  bool   `json:"paused,omitzero"`  // restored from a backup
@@ -86,7 +91,9 @@ type Version struct {
 // Candidate is a version that is not good.
 type Candidate struct {
 	Version
-	Failure    string             `json:"failure,omitzero"` // why it has failed; "" while it may still become good
+	Restores   int                `json:"restores,omitzero"` // the version whose config it has, if a rollback has created it
+	Serves     bool               `json:"serves,omitzero"`   // it is healthy on a hive, so its secrets are in service
+	Failure    string             `json:"failure,omitzero"`  // why it has failed; "" while it may still become good
 	Failures   []wire.RolloutHive `json:"failures,omitempty"`
 	RollBack   bool               `json:"roll_back,omitzero"`   // its rollout must be rolled back
 	RolledBack bool               `json:"rolled_back,omitzero"` // and that has ended

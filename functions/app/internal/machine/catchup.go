@@ -12,10 +12,10 @@ import (
 )
 
 // This file decides on catch-ups. A catch-up is a rollout of the good version to the hives that have
-// missed it: they joined during its rollout, were not selected, or have a superseded version.
+// missed it: they joined during its rollout, were not selected, have a superseded version, or were restored.
 
 const (
-	// catchUpPause is the time between two catch-ups, so that a hive which cannot be changed does not
+	// catchUpPause is the time after a catch-up that has missed hives, so that a hive which cannot be changed does not
 	// cause a stream of them.
 	catchUpPause = time.Minute
 	// maxBehind limits [App.Behind].
@@ -27,12 +27,13 @@ func (a *App) isConverging() bool { return a.Converging || a.Reverting || a.Behi
 func (a *App) endConverging() {
 	a.Converging, a.Reverting, a.Behind = false, false, nil
 	a.CatchUpAt, a.CatchUpFailure, a.CatchUpFailures = time.Time{}, "", nil
+	a.WithdrawnAt = time.Time{}
 }
 
 // mustCatchUp reports whether the hive has missed the good version, as opposed to having been set to
 // another one by hand.
 func (p *pass) mustCatchUp(h *Hive) bool {
-	return p.good.isBehind(h) && (p.Converging || p.Reverting && h.Version > p.Good.Number || p.isListed(h))
+	return p.good.isBehind(h) && (p.Converging || p.isRestored(h) || p.Reverting && h.Version > p.Good.Number || p.isListed(h))
 }
 
 func (p *pass) isListed(h *Hive) bool {
@@ -57,19 +58,34 @@ func (p *pass) narrowCatchUp() {
 }
 
 // catchUpTargets returns the hives that a catch-up would change now. While the good version is failing
-// on any hive, those are only the hives that are failing too.
+// on any hive, those are only the hives that do not serve. While it serves nowhere, an automatic
+// rollback leaves one instance alone.
 func (p *pass) catchUpTargets() (hives []*Hive) {
-	isFailing := func(h *Hive) bool { return h.State == wire.Up && h.Sync != insync.OK && h.Sync != insync.Silent }
 	goodUnverified := p.silentAfterCatchUp() != nil || slices.ContainsFunc(p.selected, func(h *Hive) bool {
-		return p.good.isOn(h) && !h.Edited && (isFailing(h) || h.State == wire.Up && h.Sync == insync.OK && h.InSyncFor < p.pace.HealthyFor)
+		return p.runsGood(h) && (h.isFailing() || h.Sync == insync.OK && h.InSyncFor < p.pace.HealthyFor)
 	})
+	spare := p.Candidate != nil && !p.Candidate.Withdrawn && !slices.ContainsFunc(p.selected, p.servesGood)
 	for _, h := range p.selected {
-		if h.State == wire.Up && p.mustCatchUp(h) && h.Sync != insync.Silent && p.good.missing(h) == nil && (!goodUnverified || isFailing(h)) {
+		switch {
+		case h.State != wire.Up || !p.mustCatchUp(h) || h.Sync == insync.Silent || p.good.missing(h) != nil:
+		case h.serves() && (goodUnverified || spare && h.Version > p.Good.Number):
+			spare = false
+		default:
 			hives = append(hives, h)
 		}
 	}
 	return hives
 }
+
+// isRestored reports whether the hive runs something that a restore has made the app forget.
+func (p *pass) isRestored(h *Hive) bool { return h.Version == 0 || p.good.isHeldOn(h) }
+
+// runsGood reports whether the hive is declared to run the good version, and does not hold that back.
+func (p *pass) runsGood(h *Hive) bool {
+	return h.State == wire.Up && p.good.isOn(h) && !h.Edited && !h.Held
+}
+
+func (p *pass) servesGood(h *Hive) bool { return p.runsGood(h) && h.Sync == insync.OK }
 
 // silentAfterCatchUp returns a hive on which a catch-up has failed and that is silent, or nil. The good
 // version may have brought its host down.
@@ -95,7 +111,7 @@ func (p *pass) describeFailedCatchUp() string {
 }
 
 func (p *pass) isCatchUpDue() bool {
-	return p.isConverging() && p.CatchUpFailure == "" && !p.Now.Before(p.CatchUpAt) && p.catchUpTargets() != nil
+	return p.CatchUpFailure == "" && !p.Now.Before(p.CatchUpAt) && p.catchUpTargets() != nil
 }
 
 // isCatchingUp reports whether a catch-up is under way or about to start.
@@ -107,12 +123,16 @@ func (p *pass) followCatchUp(status wire.RolloutStatus) {
 	if !hasEnded(status.State) && status.State != wire.RolloutHalted {
 		return
 	}
-	p.CatchUpAt, p.Last, p.Run = p.Now.Add(catchUpPause).UTC(), p.Run.Name, nil
+	if p.CatchUpAt, p.Last, p.Run = p.Now.UTC(), p.Run.Name, nil; status.State != wire.RolloutDone || status.LeftAlone > 0 || status.Silent > 0 {
+		p.CatchUpAt = p.CatchUpAt.Add(catchUpPause)
+	}
 	switch {
 	case status.State == wire.RolloutHalted, status.State == wire.RolloutReturned && status.Message != "":
 		p.CatchUpFailure, p.CatchUpFailures = cmp.Or(status.Message, "its rollout has halted"), status.Worst[:min(len(status.Worst), maxFailures)]
 	case status.State != wire.RolloutDone: // an operator has cancelled it or rolled it back
-		p.endConverging()
+		if p.endConverging(); slices.ContainsFunc(p.selected, p.mustCatchUp) { // restored hives would get another at once
+			p.CatchUpFailure = "its rollout was ended by hand"
+		}
 	}
 	p.Prune = p.Prune && status.State == wire.RolloutDone
 	p.record(p.Now, "", "catch-up to version %d ended; rollout %s: %s", p.Good.Number, p.Last, strings.Replace(string(status.State), "returned", "rolled back", 1))

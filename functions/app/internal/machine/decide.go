@@ -83,7 +83,7 @@ func Decide(a *App, o Observation) Decision {
 	}
 	p, stored := newPass(a.Clone(), o), a.Encode()
 	// Each step sees the record as it is stored, so that no request depends on an unsaved change.
-	for _, step := range []func(){p.endRetired, p.followRun, p.detectManualRollback, p.beginRun, p.settle} {
+	for _, step := range []func(){p.endRetired, p.trackCandidate, p.followRun, p.detectManualRollback, p.beginRun, p.settle} {
 		if step(); !bytes.Equal(p.Encode(), stored) {
 			return Decision{Save: p.App}
 		}
@@ -98,6 +98,16 @@ func Decide(a *App, o Observation) Decision {
 		d.Recheck = recheckLater
 	}
 	return p.decision
+}
+
+// trackCandidate records whether the candidate is healthy on a hive. A silent hive changes nothing.
+func (p *pass) trackCandidate() {
+	if c := p.Candidate; c != nil {
+		c.Serves = slices.ContainsFunc(p.Hives, func(h Hive) bool {
+			isHealthy := h.Sync == insync.OK && h.InSyncFor >= p.pace.HealthyFor
+			return h.State == wire.Up && p.candidate.isOn(&h) && (isHealthy || c.Serves && h.Up)
+		})
+	}
 }
 
 // settle completes the prune and the catch-up, and drops the former selectors that no hive needs.
@@ -161,6 +171,10 @@ const (
 	clearStopped wire.Config = `{"` + agentconfig.AppField + `":{"stopped":null}}`
 )
 
+// adopted is the config of version 0. The runner rejects it, because it has no command, and so keeps
+// the process that it has. A rollout then replaces that within its failure budget.
+const adopted wire.Config = `{"` + agentconfig.AppField + `":{}}`
+
 // writeHives adds the changes that need no health gate: they stop an agent, or affect none that is up.
 // It reports whether a hive is waiting for an upgrade.
 func (p *pass) writeHives() (waiting bool) {
@@ -176,6 +190,8 @@ func (p *pass) writeHives() (waiting bool) {
 		behind := p.Run == nil && !p.Candidate.isLive() && h.State != wire.Up && p.mustCatchUp(h)
 		switch {
 		case p.Removed:
+		case h.mustAdopt():
+			write(h, wire.Agent{State: wire.Up, Config: adopted})
 		case p.Good == nil:
 			// A rollout changes only declared agents, and its rollback reverts them to this entry.
 			if h.isOpen() && h.State == "" && p.Candidate.isLive() && (p.Run == nil || !p.Run.Started) {

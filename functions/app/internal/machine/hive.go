@@ -47,7 +47,7 @@ type Hive struct {
 	Labels map[string]string
 
 	Revision    uint64        // of the declaration; 0 if the hive is not declared
-	DeclaredFor time.Duration // time since that revision was stored
+	DeclaredFor time.Duration // time since the agent's entry last changed
 	Unreadable  bool          // the declaration, or the agent's entry, cannot be decoded
 	State       wire.State    // the agent's declared state; "" if it is not declared
 	Config
@@ -58,6 +58,25 @@ type Hive struct {
 	HasReport bool
 	WasActive bool // the latest report, however old, shows that the agent may have a process
 	Features  []string
+
+	Up                bool // that report shows it up, with any config
+	Starting, Held    bool // see [wire.ReportAgent]
+	Restarts, Crashes int  // see [wire.Observed]
+	LastExit          string
+}
+
+// serves reports whether a recent report shows the agent up.
+func (h *Hive) serves() bool { return h.Up && h.Sync != insync.Silent }
+
+// isFailing reports whether the agent should be up, and a recent report shows it out of sync.
+func (h *Hive) isFailing() bool {
+	return h.State == wire.Up && h.Sync != insync.OK && h.Sync != insync.Silent
+}
+
+// mustAdopt reports whether the hive runs the agent although it is not declared, as after the restore
+// of an older backup. Declaring it as usual would restart it without a failure budget.
+func (h *Hive) mustAdopt() bool {
+	return h.isOpen() && h.State == "" && h.WasActive && slices.Contains(h.Features, wire.FeatureRunner)
 }
 
 // runs reports whether the agent is declared to have a process.
@@ -117,7 +136,12 @@ func describeMissing(features []string) string {
 	return "upgrade this hive: the config needs " + agentconfig.Describe(features)
 }
 
-// isBehind reports whether a selected hive has an unedited version other than t.
+// isBehind reports whether a selected hive has, or may be running, an unedited version other than t.
 func (t target) isBehind(h *Hive) bool {
-	return t.Version != nil && h.isOpen() && !h.needsJoin() && !h.Edited && !t.isOn(h)
+	return t.Version != nil && h.isOpen() && !h.needsJoin() && !h.Edited && (!t.isOn(h) || t.isHeldOn(h))
+}
+
+// isHeldOn reports whether the hive keeps running what it ran before a restore, and would accept t.
+func (t target) isHeldOn(h *Hive) bool {
+	return h.Held && h.WasActive && h.State == wire.Up && h.Restore != t.stamp.Restore
 }

@@ -56,7 +56,7 @@ func (s scene) stepUntil(hives string) {
 }
 
 func (s scene) label(hive, role string) { s.hive(hive).labels = map[string]string{"role": role} }
-func (s scene) rollBack() error         { return s.update((*App).RollBack) }
+func (s scene) rollBack() error         { return s.rollBackWith(wire.AppRollback{}) }
 
 func TestFirstVersion(t *testing.T) {
 	running(t, "web", "db", "web").expect("a - a", "healthy")
@@ -127,6 +127,7 @@ func TestHiveThatJoinsDuringARollout(t *testing.T) {
 	s.must(s.apply(definition("b", "web", "rollback")))
 	s.stepUntil("b a -")
 	s.label("h3", "web")
+	s.execute()
 	s.stepUntil("b b a")
 	s.expect("b b b", "healthy")
 }
@@ -343,9 +344,7 @@ func TestSecretsArePinnedOnlyByANewVersion(t *testing.T) {
 	for _, version := range []string{"first", "second"} {
 		pinned := wire.Config(strings.Replace(string(def.Config), `"p"`, `"p","version":"`+version+`"`, 1))
 		s.must(s.update(func(a *App, c Caller) error { return a.Apply(def, pinned, "id", c) }))
-		if s.expect("a", "healthy"); !strings.Contains(string(s.hive("h1").agent.Config), "first") {
-			t.Errorf("after %s: %s", version, s.hive("h1").agent.Config)
-		}
+		s.expect("a/first", "healthy")
 	}
 }
 

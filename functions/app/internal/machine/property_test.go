@@ -69,7 +69,7 @@ func (e *explorer) user(t *rapid.T) {
 			}
 			switch kind {
 			case "rollback":
-				return a.RollBack(c)
+				return a.RollBack(wire.AppRollback{To: rapid.IntRange(0, 2).Draw(t, "to")}, e.prepare, c)
 			case "restart":
 				return a.Restart(a.Current(), c)
 			case "restore":
@@ -102,7 +102,7 @@ func (e *explorer) checkWrite(t *rapid.T, h *modelHive, w Write) {
 		t.Fatalf("%s: changed a destroyed agent", h.name)
 	case w.Agent.Config != "" && h.agent.State == wire.Up:
 		t.Fatalf("%s: replaced the config of a running agent without a rollout", h.name)
-	case w.Agent.Config != "" && w.Agent.Config != markStopped && !e.wasGood[w.Agent.Config]:
+	case w.Agent.Config != "" && w.Agent.Config != markStopped && !e.wasGood[unstamped(w.Agent.Config)]:
 		t.Fatalf("%s: declared a version that was never good: %s", h.name, w.Agent.Config)
 	case w.Agent.State == wire.Offline && h.agent.State == wire.Up && !e.mayStop[h.name]:
 		t.Fatalf("%s: stopped although its labels have not changed and nothing was pruned", h.name)
@@ -111,7 +111,7 @@ func (e *explorer) checkWrite(t *rapid.T, h *modelHive, w Write) {
 
 func (e *explorer) check(t *rapid.T) {
 	if good := e.app.Good; good != nil {
-		if e.wasGood[good.Config] = true; strings.Contains(string(good.Config), "broken") {
+		if e.wasGood[unstamped(good.Config)] = true; strings.Contains(string(good.Config), "broken") {
 			t.Fatalf("a broken version is good: %s", e.app.Encode())
 		}
 	}
@@ -123,7 +123,13 @@ func (e *explorer) check(t *rapid.T) {
 	if !e.app.Exists() {
 		return
 	}
-	if s := e.status(); s.State == wire.AppHealthy {
+	s := e.status()
+	if good := e.app.Good; strings.Contains(s.Message, "rolled back to") && !slices.ContainsFunc(e.hives, func(h *modelHive) bool {
+		return h.agent.State == wire.Up && DescribeConfig(h.agent.Config).Version == good.Number
+	}) {
+		t.Fatalf("%s, but no hive runs it", s.Message)
+	}
+	if s.State == wire.AppHealthy {
 		for _, h := range e.hives {
 			if e.app.Select.Matches(h.labels) && (h.isBroken() || h.agent.State == "") {
 				t.Fatalf("the app is healthy, but %s has %+v", h.name, h.agent)
@@ -142,7 +148,7 @@ func (e *explorer) checkSettled(t *rapid.T) {
 	for _, h := range e.hives {
 		selected := a.Select.Matches(h.labels)
 		isFormer := slices.ContainsFunc(a.Former, func(s Selector) bool { return s.Matches(h.labels) })
-		halted := a.Candidate != nil && !a.Candidate.RolledBack
+		halted := a.Candidate != nil && (!a.Candidate.RolledBack || strings.Contains(e.status().Message, "the rollback has failed: "+h.name+" still has"))
 		switch {
 		case e.byHand[h.name] != "":
 		case !selected && !isFormer && h.agent.State == wire.Up:
@@ -150,7 +156,7 @@ func (e *explorer) checkSettled(t *rapid.T) {
 		case !selected || a.Good == nil:
 		case h.agent.State != wire.Up:
 			t.Fatalf("%s is selected, but has %+v: %s", h.name, h.agent, a.Encode())
-		case !halted && !e.edited[h.name] && !agentconfig.Equal(h.agent.Config, a.Good.Config):
+		case !halted && !e.edited[h.name] && !agentconfig.Equal(unstamped(h.agent.Config), unstamped(a.Good.Config)):
 			t.Fatalf("%s has %s instead of the good version: %s", h.name, h.agent.Config, a.Encode())
 		}
 	}
@@ -186,7 +192,7 @@ func TestProperty_AppConverges(t *testing.T) {
 				e.pending = slices.DeleteFunc(e.pending, func(d delayedEffect) bool { return !e.now.Before(d.expires) })
 			},
 		})
-		_ = e.update(func(a *App, c Caller) error { a.Resume(c); return nil })
+		_ = e.resume()
 		for range 20 {
 			e.step()
 			e.check(t)

@@ -75,6 +75,9 @@ func checkConfig(config wire.Config, deadline time.Duration) error {
 			return wire.Invalid("config.files."+program, "config.files.%s is the command, so it needs executable: true", program)
 		}
 	}
+	if spec.Stop.Timeout >= deadline {
+		return wire.Invalid("rollout.deadline", "rollout.deadline is %v, and must be longer than config.stop.timeout, which is %v", deadline, spec.Stop.Timeout)
+	}
 	if spec.Service.Name != "" && spec.Service.Drain >= deadline {
 		return wire.Invalid("rollout.deadline", "rollout.deadline is %v, and must be longer than config.service.drain, which is %v", deadline, spec.Service.Drain)
 	}
@@ -98,15 +101,20 @@ func startOf(p wire.AppRollout) wire.RolloutStart {
 // Apply creates or changes the app. def must have passed [Check], and pinned is its config with the
 // newest versions of secrets. id is used if the app does not exist.
 //
-// An equal definition changes nothing, even if a secret has a newer version. The config of a failed
-// version is tried again, and that of the good version withdraws any newer one.
+// An equal definition changes nothing, even if a secret has a newer version, except after a restore:
+// the backup's secrets may have been revoked. The config of a failed version is tried again, and that
+// of the good version withdraws any newer one.
 func (a *App) Apply(def wire.AppApply, pinned wire.Config, id string, c Caller) error {
 	a.ID = cmp.Or(a.ID, id)
 	if a.Removed { // Decide starts the agents again
 		a.Removed = false
 		a.record(c.Now, c.By, "removal cancelled")
 	}
-	a.Resume(c)
+	requested := def.Config
+	if a.Paused {
+		requested = pinned
+	}
+	a.resume(c)
 	a.retryCatchUp(c)
 	if err := a.setSelector(def, c); err != nil {
 		return err
@@ -117,12 +125,17 @@ func (a *App) Apply(def wire.AppApply, pinned wire.Config, id string, c Caller) 
 		}
 	}
 	switch {
-	case a.Candidate.isLive() && agentconfig.Satisfies(unstamped(a.Candidate.Config), def.Config):
-	case a.Good != nil && agentconfig.Satisfies(unstamped(a.Good.Config), def.Config):
-		if a.Candidate != nil { // a prune that was requested with it does not outlast it
-			a.Prune = a.Prune && def.Prune
+	case a.Candidate.isLive() && agentconfig.Satisfies(unstamped(a.Candidate.Config), requested):
+	case a.Good != nil && agentconfig.Satisfies(unstamped(a.Good.Config), requested):
+		if a.Candidate == nil {
+			break
 		}
-		a.withdraw(c)
+		a.Prune = a.Prune && def.Prune // a prune that was requested with it does not outlast it
+		if a.Candidate.Withdrawn || agentconfig.Unpinned(requested) == nil {
+			a.withdraw(c)
+			break
+		}
+		return a.returnTo(a.Good, a.withSecretsInService(a.Good.Config), c)
 	default:
 		if a.Good != nil { // a change that needs no restart must not cause one
 			pinned = agentconfig.WithField(pinned, agentconfig.RestartField, agentconfig.Field(a.Good.Config, agentconfig.RestartField))
@@ -173,14 +186,6 @@ func (a *App) addVersion(config wire.Config, c Caller, how string) error {
 	return nil
 }
 
-// withdraw rolls the app back to its good version, if it has a candidate.
-func (a *App) withdraw(c Caller) {
-	if a.Candidate != nil && !a.Candidate.Withdrawn {
-		a.Candidate.RollBack, a.Candidate.Withdrawn = true, true
-		a.record(c.Now, c.By, "version %d withdrawn", a.Candidate.Number)
-	}
-}
-
 // CheckChangeable fails if the app does not exist, or is being removed.
 func (a *App) CheckChangeable(name string) error {
 	if !a.Exists() {
@@ -196,26 +201,6 @@ func NotFound(name string) error {
 	return wire.Errorf(wire.AppNotFound, "app %s does not exist; muster app list shows all apps", name)
 }
 
-// RollBack withdraws the candidate. If there is none, the previous good config becomes a new version.
-func (a *App) RollBack(c Caller) error {
-	switch {
-	case a.Good == nil && !a.Candidate.RollBack:
-		a.Candidate.RollBack, a.Candidate.Failure = true, cmp.Or(a.Candidate.Failure, "it was rolled back on request")
-		a.record(c.Now, c.By, "rollback of version %d requested", a.Candidate.Number)
-	case a.Candidate != nil && a.Good != nil:
-		a.withdraw(c)
-	case a.Previous == nil:
-		return wire.Errorf(wire.AppState, "the app has no earlier good version to roll back to")
-	default:
-		if err := a.addVersion(a.Previous.Config, c, fmt.Sprintf("created as a rollback to version %d", a.Previous.Number)); err != nil {
-			return err
-		}
-	}
-	a.Prune = false // its user has seen the list of hives only for the version that is now withdrawn
-	a.Resume(c)
-	return nil
-}
-
 // Current returns the config of the newest version that has not failed or, if there is none, of the
 // failed one. It has no stamp.
 func (a *App) Current() wire.Config {
@@ -228,7 +213,7 @@ func (a *App) Current() wire.Config {
 // Restart creates a version that restarts every agent. repinned is [App.Current] with the newest
 // versions of its secrets.
 func (a *App) Restart(repinned wire.Config, c Caller) error {
-	a.Resume(c)
+	a.resume(c)
 	mark := strconv.Quote(fmt.Sprintf("%s v%d", c.Now.UTC().Format(time.RFC3339), a.Versions+1))
 	return a.addVersion(agentconfig.WithField(repinned, agentconfig.RestartField, []byte(mark)), c, "created as a restart")
 }
@@ -250,21 +235,49 @@ func (a *App) Remove(owner string, c Caller) error {
 }
 
 // Pause stops all changes to hives after the restore with the given ID, because the record may be older
-// than what they run.
+// than what they run. It stamps the versions with that ID, so that a hive which holds its restored
+// agent accepts them from a later rollout.
 func (a *App) Pause(restore string, now time.Time) {
+	restamp := func(v Version) Version {
+		stamp, _ := agentconfig.StampOf(v.Config)
+		stamp.Restore = restore
+		v.Config = withStamp(v.Config, stamp)
+		return v
+	}
+	if a.Good != nil {
+		a.Good = new(restamp(*a.Good))
+	}
+	if a.Candidate != nil {
+		a.Candidate.Version = restamp(a.Candidate.Version)
+	}
 	if a.Restore = restore; !a.Paused {
 		a.Paused = true
 		a.record(now, "restore", "paused after a restore")
 	}
 }
 
-// Resume ends a [App.Pause]. The restore has also stopped the app's rollout, so a rollback is requested
-// again, and any other rollout is replaced.
-func (a *App) Resume(c Caller) {
+// Resume ends a [App.Pause], with the backup's config and the newest secrets.
+func (a *App) Resume(prepare Prepare, c Caller) error {
+	if a.Paused && !a.Removed && (a.Candidate == nil || a.Candidate.isLive()) {
+		config, err := prepare(agentconfig.Unpin(a.Current()))
+		if err != nil {
+			return err
+		}
+		if a.resume(c); !agentconfig.Equal(config, a.Current()) {
+			return a.addVersion(config, c, "created with the newest secrets")
+		}
+	}
+	a.resume(c)
+	return nil
+}
+
+// resume ends a [App.Pause]. The restore has also stopped the app's rollout, which knows nothing of what
+// the hives have run since, so it is replaced. Only a first version needs its own for a rollback.
+func (a *App) resume(c Caller) {
 	if !a.Paused {
 		return
 	}
-	if a.Run != nil && (a.Run.CatchUp || a.Candidate.isLive()) {
+	if a.Run != nil && (a.Good != nil || a.Candidate.isLive()) {
 		a.retireRun(c.Now)
 	} else if a.Run != nil {
 		a.Run.Returning = false

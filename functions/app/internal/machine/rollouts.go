@@ -14,7 +14,7 @@ import (
 // This file holds the steps of a decision that start, follow and end the app's rollouts.
 
 const (
-	// declareWait is how long the first rollout waits for every selected hive to get its agent's entry.
+	// declareWait is how long a rollout waits for the selected hives that need one to get the agent's entry.
 	declareWait = 30 * time.Second
 	// maxListed is the number of hives above which a start request is too large to name them all.
 	maxListed   = 2000
@@ -52,7 +52,9 @@ func (p *pass) beginRun() {
 	case c != nil && c.Withdrawn:
 		p.Candidate = nil
 	case c.isLive():
-		undeclared := p.Good == nil && p.Now.Sub(p.ChangedAt) < declareWait && slices.ContainsFunc(p.selected, func(h *Hive) bool { return h.isOpen() && h.State == "" })
+		undeclared := p.Now.Sub(p.ChangedAt) < declareWait && slices.ContainsFunc(p.selected, func(h *Hive) bool {
+			return h.mustAdopt() || p.Good == nil && h.isOpen() && h.State == ""
+		})
 		if !undeclared && p.targets(false) != nil {
 			p.nameRun(false)
 		}
@@ -178,9 +180,10 @@ func (p *pass) followCandidate(status wire.RolloutStatus) {
 			p.record(p.Now, "", "rollout of version %d resumed", c.Number)
 		}
 	case wire.RolloutHalted, wire.RolloutCancelled, wire.RolloutSuperseded:
-		if p.fail(status); p.Run.Returning { // an operator has cancelled the rollback
+		if p.fail(status); p.Run.Returning { // the rollback has halted, or an operator has cancelled it
 			c.RollBack, c.Withdrawn, p.Run.Returning = false, false, false
-			c.Failure = cmp.Or(c.Failure, status.Message)
+			c.Failure = cmp.Or(c.Failure, causeOf(status), "it was withdrawn")
+			p.record(p.Now, "", "rollback of version %d did not complete", c.Number)
 		}
 	case wire.RolloutDone:
 		p.finish(status)
@@ -190,11 +193,18 @@ func (p *pass) followCandidate(status wire.RolloutStatus) {
 	}
 }
 
-// awaitsSuperseded reports whether a rollback has reverted every hive, and is now waiting for one that
-// it has reverted to a broken, superseded version. A catch-up repairs that hive sooner.
+// causeOf returns a rollout's message without what it says about a halted rollback.
+func causeOf(status wire.RolloutStatus) string {
+	return strings.TrimSuffix(strings.TrimSuffix(status.Message, status.RollbackFailure), "; ")
+}
+
+// awaitsSuperseded reports whether a rollback is waiting for a hive that it has reverted to a broken,
+// superseded version. That hive would halt it, whereas a catch-up repairs the hive and does the rest.
 func (p *pass) awaitsSuperseded() bool {
-	return !slices.ContainsFunc(p.Hives, func(h Hive) bool { return p.candidate.isOn(&h) && !h.Edited && !h.Stopped }) &&
-		slices.ContainsFunc(p.selected, func(h *Hive) bool { return h.State == wire.Up && !h.Edited && !p.good.isOn(h) && h.Error != "" })
+	keepsCandidate := func(h Hive) bool { return p.candidate.isOn(&h) && !h.Edited && !h.Stopped }
+	return (p.Good != nil || !slices.ContainsFunc(p.Hives, keepsCandidate)) && slices.ContainsFunc(p.selected, func(h *Hive) bool {
+		return h.State == wire.Up && !h.Edited && !p.good.isOn(h) && !p.candidate.isOn(h) && h.Error != "" && (!h.Up || h.Version == 0)
+	})
 }
 
 // finish makes the candidate good if its rollout has ended with a healthy hive and no failed one.
@@ -204,7 +214,7 @@ func (p *pass) finish(status wire.RolloutStatus) {
 	switch {
 	case c.RollBack:
 	case status.Failed == 0 && proven:
-		p.Previous, p.Good, p.Candidate = p.Good, &c.Version, nil
+		p.promote()
 		p.Last, p.Run = p.Run.Name, nil
 		p.endConverging()
 		p.Converging = true
@@ -222,7 +232,7 @@ func (p *pass) finish(status wire.RolloutStatus) {
 // not set off.
 func (a *App) fail(status wire.RolloutStatus, now time.Time) {
 	if c := a.Candidate; c.Failure == "" && !c.Withdrawn {
-		c.Failure, c.Failures = cmp.Or(status.Message, "its rollout was rolled back by hand"), status.Worst[:min(len(status.Worst), maxFailures)]
+		c.Failure, c.Failures = cmp.Or(causeOf(status), "its rollout was rolled back by hand"), status.Worst[:min(len(status.Worst), maxFailures)]
 		a.Prune = false
 		a.record(now, "", "version %d failed: %s", c.Number, c.Failure)
 	}
@@ -234,7 +244,11 @@ func (p *pass) fail(status wire.RolloutStatus) { p.App.fail(status, p.Now) }
 // those of a superseded version.
 func (p *pass) endRollBack() {
 	p.Candidate.RolledBack, p.Reverting, p.CatchUpAt, p.CatchUpFailure = true, true, time.Time{}, ""
-	p.record(p.Now, "", "version %d rolled back", p.Candidate.Number)
+	if p.rollbackGap() == "" {
+		p.record(p.Now, "", "version %d rolled back", p.Candidate.Number)
+	} else {
+		p.record(p.Now, "", "version %d abandoned", p.Candidate.Number)
+	}
 }
 
 // Rejected updates the app with the error of a request that [Decide] has returned for it. It reports

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"muster/internal/agentconfig"
 	"muster/internal/insync"
 	"muster/wire"
 )
@@ -39,11 +40,14 @@ func Status(a *App, o Observation) wire.AppStatus {
 		if h.runs() {
 			byVersion[h.Version]++
 		}
+		if h.serves() && (h.Stamped || p.Select.Matches(h.Labels)) {
+			s.Serving++
+		}
 		if state == "" {
 			continue
 		}
 		if s.Counts[state]++; len(byState[state]) < maxAgents {
-			byState[state] = append(byState[state], wire.AppAgent{Hive: h.Name, State: state, Version: h.Version, Detail: detail})
+			byState[state] = append(byState[state], wire.AppAgent{Hive: h.Name, State: state, Version: h.Version, Restarts: h.Restarts, LastExit: h.LastExit, Detail: detail})
 		}
 	}
 	for _, state := range hiveStates {
@@ -53,7 +57,17 @@ func Status(a *App, o Observation) wire.AppStatus {
 	if s.State, s.Message = p.describeApp(s.Counts, byState); s.State == wire.AppFailed && a.Candidate == nil {
 		s.Failures = a.CatchUpFailures
 	}
+	if s.Down = s.Serving == 0 && p.shouldServe(); s.Down {
+		s.Message = strings.TrimSuffix("no instance is serving; "+s.Message, "; ")
+	}
 	return s
+}
+
+// shouldServe reports whether the app has worked, and has an agent that should be up. It is false
+// while a silent hive may be serving.
+func (p *pass) shouldServe() bool {
+	return p.Good != nil && !p.Removed && slices.ContainsFunc(p.selected, func(h *Hive) bool { return h.isFailing() }) &&
+		!slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.Sync == insync.Silent && h.Up })
 }
 
 // describeHive returns the state "" for a hive that the app does not manage.
@@ -87,6 +101,10 @@ func (p *pass) describeHive(h *Hive) (state, detail string) {
 		return wire.AppHivePending, "not started yet"
 	case h.Sync == insync.Silent:
 		return wire.AppHiveSilent, "the hive is not reporting, so what it runs is unknown"
+	case p.isRestored(h) && p.mustCatchUp(h) && !p.Paused && h.serves():
+		return wire.AppHivePending, "runs a version from before the restore"
+	case h.Crashes >= wire.CrashLimit && h.State == wire.Up:
+		return wire.AppHiveUnhealthy, fmt.Sprintf("crashed %d times in %.0f minutes: %s", h.Crashes, wire.CrashWindow.Minutes(), cmp.Or(h.Error, h.LastExit))
 	case h.Sync != insync.OK:
 		return p.outOfSyncState(h), cmp.Or(h.Error, "the hive has not applied its declaration")
 	case h.State != wire.Up:
@@ -108,7 +126,7 @@ func (p *pass) outOfSyncState(h *Hive) string {
 	switch {
 	case h.Sync == insync.Silent:
 		return wire.AppHiveSilent
-	case h.Error == "" && h.DeclaredFor < p.pace.Deadline:
+	case (h.Error == "" || h.Starting && !h.Held) && h.DeclaredFor < p.pace.Deadline:
 		return wire.AppHivePending
 	}
 	return wire.AppHiveUnhealthy
@@ -147,7 +165,7 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 	c, faults := p.Candidate, summarize(wire.AppHiveUnhealthy, wire.AppHiveSilent, wire.AppHiveUnsupported)
 	switch {
 	case p.Paused:
-		return wire.AppPaused, "restored from a backup; check it, and then run muster app resume " + p.Name
+		return wire.AppPaused, "restored from a backup; set the secrets that have changed since, and apply your newest files. For the backup's version instead: muster app resume " + p.Name
 	case p.Problem != "":
 		return wire.AppDegraded, p.Problem
 	case p.Removed && faults != "" && counts[wire.AppHivePending] == 0:
@@ -157,11 +175,11 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 	case rollout.State == wire.RolloutPaused && (c == nil || !c.RollBack || p.Run.CatchUp || p.Run.Returning):
 		return wire.AppPaused, "its rollout is paused; to continue: muster rollout resume " + p.Run.Name
 	case c != nil && !c.RollBack && rollout.State == wire.RolloutRunning: // the record may not show yet that it was resumed
-		return wire.AppUpdating, fmt.Sprintf("rolling out version %d; waiting for %s", c.Number, cmp.Or(rollout.WaitingFor, "its first hives"))
+		return wire.AppUpdating, fmt.Sprintf("rolling out %s; waiting for %s", c.describe(), cmp.Or(rollout.WaitingFor, "its first hives"))
 	case c != nil && c.RollBack && (!c.RolledBack || c.Withdrawn || p.isCatchingUp()):
-		return wire.AppRollingBack, p.describeFailure()
+		return wire.AppRollingBack, p.describeFailure(rollout)
 	case c != nil && !c.isLive():
-		return wire.AppFailed, p.describeFailure()
+		return wire.AppFailed, p.describeFailure(rollout)
 	case c == nil && p.describeFailedCatchUp() != "":
 		return wire.AppFailed, p.describeFailedCatchUp()
 	case len(p.selected) == 0:
@@ -184,20 +202,55 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 	return wire.AppHealthy, summarize(wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed)
 }
 
-func (p *pass) describeFailure() string {
+func (c *Candidate) describe() string {
+	if c.Restores != 0 {
+		return fmt.Sprintf("version %d, a rollback to version %d", c.Number, c.Restores)
+	}
+	return fmt.Sprint("version ", c.Number)
+}
+
+// describeFailure describes a candidate that has failed or was withdrawn. rollout is the status of the
+// app's current rollout, if it has one.
+func (p *pass) describeFailure(rollout wire.RolloutStatus) string {
 	c := p.Candidate
 	text := fmt.Sprintf("version %d failed: %s", c.Number, c.Failure)
-	switch {
+	advice := "; apply a fix"
+	if p.Good != nil && slices.ContainsFunc(agentconfig.References(p.Good.Config), func(r agentconfig.Reference) bool { return r.Secret.Name != "" }) {
+		advice += ", or try the good version with the newest secrets: muster app restart " + p.Name
+	}
+	switch gap := p.rollbackGap(); {
 	case c.Withdrawn:
 		return fmt.Sprintf("version %d was withdrawn", c.Number)
-	case c.RolledBack && p.Good != nil:
-		return text + fmt.Sprintf("; rolled back to version %d", p.Good.Number)
-	case c.RolledBack:
-		return text + "; rolled back, and no version was good before"
+	case !c.RollBack && rollout.RollbackFailure != "":
+		return text + "; " + rollout.RollbackFailure + advice
 	case !c.RollBack:
 		return text + "; apply a fix, or run muster app rollback " + p.Name
+	case !c.RolledBack || p.isCatchingUp():
+		return text
+	case gap != "":
+		return text + "; the rollback has failed: " + strings.TrimPrefix(p.CatchUpFailure+"; ", "; ") + gap + advice
+	case p.Good != nil:
+		return text + fmt.Sprintf("; rolled back to version %d", p.Good.Number)
 	}
-	return text
+	return text + "; rolled back, and no version was good before"
+}
+
+// rollbackGap returns why the app cannot be called rolled back, or "". The good version must serve on a
+// hive, and no hive that reports may be left with a newer one.
+func (p *pass) rollbackGap() string {
+	for _, h := range p.selected {
+		if h.State == wire.Up && h.Sync != insync.Silent && !h.Edited && h.Version > p.Good.number() {
+			return fmt.Sprintf("%s still has version %d", h.Name, h.Version)
+		}
+	}
+	if p.Good == nil || slices.ContainsFunc(p.selected, p.servesGood) {
+		return ""
+	}
+	gap := fmt.Sprintf("version %d serves on no hive", p.Good.Number)
+	if i := slices.IndexFunc(p.selected, func(h *Hive) bool { return p.runsGood(h) && h.Error != "" }); i >= 0 {
+		gap += fmt.Sprintf(" (%s: %s)", p.selected[i].Name, p.selected[i].Error)
+	}
+	return gap
 }
 
 // describeVersions lists the kept versions. hives counts the hives that run each.
@@ -219,7 +272,9 @@ func (a *App) describeVersions(hives map[int]int) (all []wire.AppVersion) {
 		add(&c.Version, "failed")
 	}
 	add(a.Good, "good")
-	add(a.Previous, "previous")
+	for _, v := range a.older() {
+		add(&v, "previous")
+	}
 	return all
 }
 

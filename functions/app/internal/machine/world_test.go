@@ -22,7 +22,8 @@ type world struct {
 	rollouts map[string]*modelRollout
 	started  map[string]bool // idempotency records of start requests
 	lastRev  uint64
-	apps     int // how many have been created
+	apps     int    // how many have been created
+	secret   string // the newest version of every secret
 
 	onWrite func(*modelHive, Write) // called before the app changes a hive
 }
@@ -34,8 +35,10 @@ type modelHive struct {
 	agent     wire.Agent
 	silent    bool
 	old       bool   // it reports no features
-	rejects   string // a version that fails only on this hive
+	rejects   string // a version, of the config or of its secret, that fails only on this hive
 	wasActive bool   // what it last reported, if it is silent
+	// lost is what it has run since before a restore, instead of agent; "" once it follows its declaration.
+	lost wire.Config
 }
 
 type modelRollout struct {
@@ -48,7 +51,7 @@ type modelRollout struct {
 func newWorld(roles ...string) *world {
 	w := &world{
 		now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), app: &App{}, rollouts: map[string]*modelRollout{}, started: map[string]bool{},
-		onWrite: func(*modelHive, Write) {},
+		secret: "s1", onWrite: func(*modelHive, Write) {},
 	}
 	for i, role := range roles {
 		w.hives = append(w.hives, &modelHive{name: "h" + string(rune('1'+i)), labels: map[string]string{"role": role}})
@@ -61,7 +64,7 @@ func (w *world) hive(name string) *modelHive {
 }
 
 func (h *modelHive) isBroken() bool {
-	return h.agent.State == wire.Up && (strings.Contains(string(h.agent.Config), "broken") || strings.Contains(string(h.agent.Config), `"web","`+h.rejects+`"`))
+	return h.agent.State == wire.Up && (strings.Contains(string(h.agent.Config), "broken") || h.rejects != "" && strings.Contains(string(h.agent.Config), `"`+h.rejects+`"`))
 }
 
 // declare changes an agent as the declare function would.
@@ -69,6 +72,9 @@ func (w *world) declare(h *modelHive, change wire.Agent) {
 	h.agent.State, h.agent.Config = cmp.Or(change.State, h.agent.State), cmp.Or(change.Config, h.agent.Config)
 	if change.Patch != "" {
 		h.agent.Config, _ = agentconfig.Patch(h.agent.Config, change.Patch)
+	}
+	if stamp, _ := agentconfig.StampOf(h.agent.Config); stamp.Restore == w.app.Restore && stamp.Version != 0 {
+		h.lost = ""
 	}
 	w.lastRev++
 	h.revision = w.lastRev
@@ -92,8 +98,11 @@ func (w *world) observe() Observation {
 		if h.old {
 			seen.Features = nil
 		}
+		seen.Up = h.agent.State == wire.Up && !h.isBroken()
 		if h.silent {
 			seen.Sync = insync.Silent
+		} else if h.lost != "" {
+			seen.Sync, seen.Error, seen.Held, seen.Up, seen.WasActive = insync.AgentError, "held", true, true, true
 		} else if h.isBroken() {
 			seen.Sync, seen.Error = insync.AgentError, "exit status 1"
 		}
@@ -132,7 +141,25 @@ func definition(version, role, onFailure string) wire.AppApply {
 
 func (w *world) apply(def wire.AppApply) error {
 	w.apps++
-	return w.update(func(a *App, c Caller) error { return a.Apply(def, def.Config, "id"+string(rune('a'+w.apps)), c) })
+	return w.update(func(a *App, c Caller) error { return a.Apply(def, w.pin(def.Config), "id"+string(rune('a'+w.apps)), c) })
+}
+
+func (w *world) pin(config wire.Config) wire.Config {
+	return agentconfig.Pin(config, map[string]string{"p": w.secret})
+}
+
+func (w *world) prepare(config wire.Config) (wire.Config, error) { return w.pin(config), nil }
+
+func (w *world) rollBackWith(r wire.AppRollback) error {
+	return w.update(func(a *App, c Caller) error { return a.RollBack(r, w.prepare, c) })
+}
+
+func (w *world) restart() error {
+	return w.update(func(a *App, c Caller) error { return a.Restart(w.pin(agentconfig.Unpin(a.Current())), c) })
+}
+
+func (w *world) resume() error {
+	return w.update(func(a *App, c Caller) error { return a.Resume(w.prepare, c) })
 }
 
 // decide returns the effects of one decision. A replica may execute any of them, in any order, or die.
@@ -199,7 +226,7 @@ func (w *world) request(appID string, req RolloutRequest) *wire.Error {
 	case r == nil:
 		return wire.Errorf(wire.RolloutNotFound, "none")
 	case req.Op == "return" && r.status.State != wire.RolloutReturned:
-		r.status.State = wire.RolloutReturning
+		r.status.State, r.status.Message, r.status.RollbackFailure = wire.RolloutReturning, causeOf(r.status), ""
 	case req.Op == "cancel" && !hasEnded(r.status.State):
 		r.status.State, r.status.Message = wire.RolloutCancelled, "cancelled"
 	case req.Op == "remove" && hasEnded(r.status.State):
@@ -217,11 +244,14 @@ func (w *world) advanceRollouts() (moved bool) {
 		case state == wire.RolloutReturning && len(r.after) == 0:
 			r.status.State = wire.RolloutReturned
 		case state == wire.RolloutReturning:
-			h := w.hive(slices.Min(slices.Collect(maps.Keys(r.after))))
+			h := w.hive(slices.Max(slices.Collect(maps.Keys(r.after))))
 			if h.agent == r.after[h.name] {
 				w.declare(h, r.before[h.name])
 			}
-			delete(r.after, h.name)
+			if delete(r.after, h.name); h.isBroken() && len(r.after) > 0 {
+				r.status.State, r.status.RollbackFailure = wire.RolloutHalted, "the rollback halted"
+				r.status.Message += "; " + r.status.RollbackFailure
+			}
 		case state == wire.RolloutRunning:
 			w.advance(r)
 		default:
@@ -257,13 +287,19 @@ func (w *world) advance(r *modelRollout) {
 	}
 }
 
-// step runs one whole decision and one step of a rollout, and reports whether either did anything.
-func (w *world) step() bool {
+// execute runs one whole decision, and reports whether it did anything.
+func (w *world) execute() bool {
 	effects := w.decide()
 	for _, effect := range effects {
 		effect()
 	}
-	return w.advanceRollouts() || effects != nil
+	return effects != nil
+}
+
+// step runs one whole decision and one step of a rollout, and reports whether either did anything.
+func (w *world) step() bool {
+	acted := w.execute()
+	return w.advanceRollouts() || acted
 }
 
 // settle runs until nothing happens even as time passes. It returns false if that is never.
@@ -283,12 +319,12 @@ func (w *world) settle() bool {
 
 func (w *world) status() wire.AppStatus { return Status(w.app, w.observe()) }
 
-// summary returns each hive's version, if it is up, or else its state.
+// summary returns each hive's version and that of its secret, if it is up, or else its state.
 func (w *world) summary() string {
 	var all []string
 	for _, h := range w.hives {
 		if spec, _ := agentconfig.Parse(h.agent.Config); h.agent.State == wire.Up && len(spec.Command) > 1 {
-			all = append(all, spec.Command[1])
+			all = append(all, strings.TrimSuffix(spec.Command[1]+"/"+spec.EnvSecrets["P"].Version, "/"))
 		} else {
 			all = append(all, cmp.Or(string(h.agent.State), "-"))
 		}
