@@ -52,8 +52,8 @@ func restoreNotice(n *node.Node) string {
 	text := fmt.Sprintf(`Restored the backup of %s.
 - %s
 - Running rollouts are paused, and rollbacks are cancelled. See: muster rollout list
-- Apps are paused until you apply them again. See: muster app list
-- A hive whose restored declaration differs keeps its agents as they are until you accept it. See: muster status
+- Apps are paused. Set the secrets that have changed since, and apply your newest files. See: muster app list
+- Hives keep each agent as it is if its restored entry differs. See: muster status
 - Listeners must create their consumers of the events again.
 `, taken, usersLine)
 	if pending := n.Restore.PendingTriggers(); pending > 0 {

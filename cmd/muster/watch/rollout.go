@@ -94,6 +94,8 @@ func rolloutProgress(s wire.RolloutStatus, onTerminal bool) progress.State {
 		p.Notes = append(p.Notes, fmt.Sprintf("%s %s: %q", h.Hive, label(h.Why), h.Error)) // quoted because the hive supplies the text
 	}
 	switch {
+	case s.RollbackFailure != "":
+		p.Notes = append(p.Notes, "to retry the rollback: muster rollout rollback "+s.Rollout, "to leave the hives as they are: muster rollout cancel "+s.Rollout)
 	case s.State == wire.RolloutHalted || s.State == wire.RolloutPaused:
 		p.Notes = append(p.Notes, "to continue: muster rollout resume "+s.Rollout, "to roll it back: muster rollout rollback "+s.Rollout,
 			"to end it without a rollback: muster rollout cancel "+s.Rollout)

@@ -104,7 +104,7 @@ func TestRollback_ThatHaltsIsNotCalledRolledBack(t *testing.T) {
 			s := shipped(t, "a")
 			s.secret, s.hive("h3").rejects = "s2", "a"
 			s.must(s.restart())
-			s.expect("a/s2 a/s2 a/s1", "failed: h3 failed; the rollback halted; apply a fix, or try the good version with the newest secrets")
+			s.expect("a/s2 a/s2 a/s1", "failed: h3 failed; the rollback halted; apply a fix, or run muster app rollback web. If a secret")
 			s.hive("h3").rejects = "s1"
 			s.must(repair(s))
 			s.expect("a/s2 a/s2 a/s2", "healthy")

@@ -215,16 +215,17 @@ func (p *pass) describeFailure(rollout wire.RolloutStatus) string {
 	c := p.Candidate
 	text := fmt.Sprintf("version %d failed: %s", c.Number, c.Failure)
 	advice := "; apply a fix"
+	if !c.RollBack {
+		advice += ", or run muster app rollback " + p.Name
+	}
 	if p.Good != nil && slices.ContainsFunc(agentconfig.References(p.Good.Config), func(r agentconfig.Reference) bool { return r.Secret.Name != "" }) {
-		advice += ", or try the good version with the newest secrets: muster app restart " + p.Name
+		advice += ". If a secret of the good version is revoked: muster app restart " + p.Name
 	}
 	switch gap := p.rollbackGap(); {
 	case c.Withdrawn:
 		return fmt.Sprintf("version %d was withdrawn", c.Number)
-	case !c.RollBack && rollout.RollbackFailure != "":
-		return text + "; " + rollout.RollbackFailure + advice
 	case !c.RollBack:
-		return text + "; apply a fix, or run muster app rollback " + p.Name
+		return strings.TrimSuffix(text+"; "+rollout.RollbackFailure, "; ") + advice
 	case !c.RolledBack || p.isCatchingUp():
 		return text
 	case gap != "":
