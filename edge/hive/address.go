@@ -4,6 +4,8 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+
+	"muster/wire"
 )
 
 // This file determines the address of the hive (this host's daemon): the host name or IP address at
@@ -44,6 +46,20 @@ func (h *Hive) setAddress(host string) {
 	}
 	for name := range h.leases {
 		h.plan.leaseUpdates = append(h.plan.leaseUpdates, h.plan.agents[name])
+	}
+	for _, a := range h.plan.sorted {
+		h.restartIfMoved(a)
+	}
+}
+
+// restartIfMoved schedules a restart of an agent that may be listening on an earlier address of the
+// hive. A paused agent is restarted when it is resumed, and one with a change in progress is examined
+// again when that has finished.
+func (h *Hive) restartIfMoved(a *agent) {
+	if h.runner != nil && a.running && a.change == nil && a.state != wire.Paused && h.runner.Moved(a.name, a.config) {
+		h.Log.Info("the agent needs a restart because the hive's address has changed", "agent", a.name, "address", h.address)
+		a.appliedConfig = "" // the process matches no config
+		h.plan.updateBackend(a)
 	}
 }
 

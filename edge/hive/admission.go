@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 
+	"muster/edge/hive/runner"
 	"muster/internal/agentconfig"
 	"muster/wire"
 )
@@ -107,7 +108,9 @@ func (p *plan) admitToRunner(a *agent) {
 	problem := textOf(err)
 	switch {
 	case err == nil, spec.Command != nil && (!protected || equalConfigs(a.desiredConfig, a.config)):
-		if !p.deferAcceptance(a, spec.HasAssets()) {
+		// A config that keeps the process needs no program.
+		findProgram := protected && spec.Command != nil && !runner.SameProcess(a.config, a.desiredConfig)
+		if !p.deferAcceptance(a, spec.HasAssets(), findProgram) {
 			p.acceptConfig(a, a.desiredConfig)
 		}
 	// An unidentified agent has no accepted config, and the runner stops a process whose config is
@@ -124,7 +127,7 @@ func (p *plan) admitToRunner(a *agent) {
 	}
 }
 
-// keepsOldConfig reports whether the declared config is rejected, or waits for its files and secrets.
+// keepsOldConfig reports whether the declared config is rejected, or is not staged yet.
 func (a *agent) keepsOldConfig() bool { return a.rejected != "" || a.awaitsAssets }
 
 // cannotStart reports whether neither the declared config nor an accepted one can be started.

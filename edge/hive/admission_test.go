@@ -194,3 +194,30 @@ func TestPrune_RemembersUndeclaredData(t *testing.T) {
 		t.Errorf("a successor inherits the data: %v", err)
 	}
 }
+
+func TestAdmission_WaitsForTheProgram(t *testing.T) {
+	const next = `{"command":["new"]}`
+	s := serving(t)
+	s.set(t, wire.Up, next)
+	s.findPrograms("not found")
+	if did, got := s.applyDue(), s.entry(); did != "" || got.State != wire.Up || got.ConfigHash != wire.Config(webConfig).Hash() ||
+		got.Error != "not found; the previous version keeps running" || !s.agents["a"].wantRegistered {
+		t.Errorf("does %q, reports %+v", did, got)
+	}
+	s.runChecks("n") // no drain
+	if s.applyDue(); s.entry().ConfigHash != wire.Config(next).Hash() {
+		t.Errorf("once the program is installed: %+v", s.entry())
+	}
+}
+
+func TestAdmission_OldConfigDoesNotStartDuringTheLookup(t *testing.T) {
+	saved := savedState{Agents: serving(t).checkpoints()}
+	s := &scenario{runnerPlan(), start}
+	s.restore(saved) // as after a reboot
+	if s.set(t, wire.Up, `{"command":["new"]}`); startDue(s.plan, s.now) != "" {
+		t.Error("the old config starts")
+	}
+	if s.findPrograms("not found"); s.applyDue() != "a:up" || s.agents["a"].appliedConfig != webConfig {
+		t.Error("the old config does not start after a failed lookup")
+	}
+}

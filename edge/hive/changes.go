@@ -64,7 +64,7 @@ func (p *plan) nextDue(now time.Time) *agent {
 // new report (awaitsReport).
 func (p *plan) needsChange(a *agent) bool {
 	goal := a.goal()
-	if goal == wire.Destroyed && a.fetching != "" { // the cancelled download may still write files
+	if a.awaitsLookup() || goal == wire.Destroyed && a.fetching != "" { // a cancelled download may still write files
 		return false
 	}
 	return a.change == nil && goal != "" && !a.matches(goal, a.state, a.appliedConfig) && !a.awaitsReport(p.revision)

@@ -2,10 +2,12 @@ package hive
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
 	"muster/edge/hive/runner"
+	"muster/internal/agentconfig"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -20,15 +22,17 @@ func (h *Hive) runFetches(ctx context.Context, now time.Time) time.Time {
 		h.cancelFetch[a.name]()
 	}
 	for _, a := range start {
-		config, running := a.fetching, a.spec
+		config, running, hasRun := a.fetching, a.spec, a.incidents.HasRun
 		fetchCtx, stop := context.WithCancel(ctx)
 		h.cancelFetch[a.name] = stop
 		h.tasks.Go(func() {
 			defer stop()
-			spec, _ := parseConfig(config) // admission has validated it
-			problem := textOf(h.runner.Assets(a.name).Stage(fetchCtx, spec, running, h.source))
+			if hasRun {
+				h.runner.ExpectDir(a.name)
+			}
+			problem := textOf(h.stage(fetchCtx, a.name, config, running))
 			if problem != "" && fetchCtx.Err() == nil {
-				h.Log.Warn("cannot fetch the agent's files and secrets; will retry", "agent", a.name, "cause", problem)
+				h.Log.Warn("cannot prepare the agent's new config; will retry", "agent", a.name, "cause", problem)
 			}
 			h.post(ctx, func() {
 				delete(h.cancelFetch, a.name)
@@ -39,14 +43,42 @@ func (h *Hive) runFetches(ctx context.Context, now time.Time) time.Time {
 	return next
 }
 
+// stage fetches the files and secrets of a valid config, and looks up its program.
+func (h *Hive) stage(ctx context.Context, name, config string, running agentconfig.Spec) error {
+	spec, _ := parseConfig(config)
+	if spec.HasAssets() {
+		if err := h.runner.Assets(name).Stage(ctx, spec, running, h.source); err != nil {
+			return err
+		}
+	}
+	return h.findProgram(ctx, name, config, running)
+}
+
+// findProgram returns an error if a valid config needs a new process, and its program cannot be executed.
+func (h *Hive) findProgram(ctx context.Context, name, config string, running agentconfig.Spec) error {
+	if h.runner.Keeps(name, config) {
+		return nil
+	}
+	spec, _ := parseConfig(config)
+	if err := h.runner.FindProgram(ctx, name, spec, running); err != nil {
+		return fmt.Errorf("cannot start: %w", err)
+	}
+	return nil
+}
+
 // bring makes a change with the runner. An accepted config may lack files, because it was accepted
 // while the agent was stopped or because they were deleted or damaged. bring fetches them first, unless
-// mayFetch is false because the download of a newer config is in progress.
-func (h *Hive) bring(ctx context.Context, order runner.Order, mayFetch bool) error {
+// mayFetch is false because the download of a newer config is in progress. running means that the agent
+// has a process, and hasRun that it has had one on this hive.
+func (h *Hive) bring(ctx context.Context, order runner.Order, mayFetch, running, hasRun bool) error {
 	spec, _ := parseConfig(order.Config)
 	cache := h.runner.Assets(order.Agent)
+	starts := h.Config.Run && order.State == wire.Up && spec.Command != nil
+	if starts && hasRun {
+		h.runner.ExpectDir(order.Agent)
+	}
 	switch {
-	case !mayFetch || !h.Config.Run || order.State != wire.Up:
+	case !mayFetch || !starts:
 	case !order.Unwell && h.runner.Keeps(order.Agent, order.Config):
 		// The next start may have no network. The agent's health checks wait for this, so be brief.
 		verifyCtx, cancel := context.WithTimeout(ctx, time.Second)
@@ -56,6 +88,12 @@ func (h *Hive) bring(ctx context.Context, order runner.Order, mayFetch bool) err
 		cache.VerifySecrets(ctx, spec, h.source)
 	default:
 		if err := cache.Stage(ctx, spec, spec, h.source); err != nil && !cache.Has(spec) {
+			return err
+		}
+	}
+	// The config may have been accepted while the agent was paused, or the program may have vanished since.
+	if starts && running {
+		if err := h.findProgram(ctx, order.Agent, order.Config, spec); err != nil {
 			return err
 		}
 	}

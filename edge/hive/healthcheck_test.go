@@ -46,8 +46,19 @@ func (s *scenario) declareWeb(t *testing.T, state, field string) {
 	}
 }
 
+// findPrograms completes the lookups that are due, with a problem or "".
+func (s *scenario) findPrograms(problem string) {
+	for _, a := range s.sorted {
+		if a.lookupOnly && a.fetchDue(s.now) && a.change == nil {
+			a.fetching = a.desiredConfig
+			s.finishFetch(a, problem, s.now)
+		}
+	}
+}
+
 // applyDue completes the changes that are due, and lists them as "agent:state".
 func (s *scenario) applyDue() (applied string) {
+	s.findPrograms("")
 	for _, a := range s.startChanges(s.now) {
 		s.setProcessInfo(a.agent, a.state == wire.Up, true)
 		s.finishChange(a, "", s.now)
@@ -158,7 +169,8 @@ func TestBackend_GoesWithItsProcessAtOnce(t *testing.T) {
 	for wish, serves := range map[[2]string]bool{{"paused", `"n":1`}: false, {"up", `"n":2`}: false, {"up", `"n":1,"check":{}`}: true} {
 		s := newScenario(t)
 		s.runChecks("y")
-		if s.declareWeb(t, wish[0], wish[1]); s.agents["a"].wantRegistered != serves {
+		s.declareWeb(t, wish[0], wish[1])
+		if s.findPrograms(""); s.agents["a"].wantRegistered != serves {
 			t.Errorf("%v: serves is %t", wish, !serves)
 		}
 	}
@@ -190,6 +202,7 @@ func TestLook_Property(t *testing.T) {
 		}
 		step := func() {
 			confirm()
+			(&scenario{p, now}).findPrograms("")
 			for _, a := range p.startChanges(now) {
 				changes = append(changes, a)
 				forget(a.agent)

@@ -128,7 +128,7 @@ func Open(c Config) (*Hive, error) {
 		}
 	}
 	if c.Run || c.Demo {
-		h.runner, h.found, err = runner.Open(runner.Options{Hive: c.Name, Dir: c.Store, Configs: c.Run, Demo: c.Demo, Log: c.Log})
+		h.runner, h.found, err = runner.Open(runner.Options{Hive: c.Name, Dir: c.Store, Configs: c.Run, Demo: c.Demo, Log: c.Log, LastAddress: h.store.Address})
 		if err != nil && (c.Run || !errors.Is(err, runner.ErrUnsupported)) {
 			return nil, errors.Join(err, h.Close())
 		}

@@ -59,7 +59,8 @@ func TestCrashes_EndWithAChange(t *testing.T) {
 	} {
 		s := serving(t)
 		s.crash()
-		if change(s); s.entry().Crashes != 0 || s.entry().LastExit != "" {
+		change(s)
+		if s.findPrograms(""); s.entry().Crashes != 0 || s.entry().LastExit != "" {
 			t.Errorf("%s: %+v", name, s.entry().Observed)
 		}
 	}

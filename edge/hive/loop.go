@@ -203,6 +203,7 @@ func (h *Hive) adoptAgents(ctx context.Context) {
 		// Recognize returns true if the running process was started from this config.
 		if a := h.plan.agents[f.Agent]; h.runner.Recognize(a.name, a.config) {
 			a.appliedConfig = a.config
+			h.restartIfMoved(a)
 		}
 		if f.Stopping {
 			h.Log.Info("resuming a stop that an earlier process of this hive began", "agent", f.Agent)
@@ -232,11 +233,11 @@ func (h *Hive) reconcile(ctx context.Context, now time.Time) time.Time {
 	for _, act := range started {
 		h.Log.Info("changing agent", "agent", act.agent, "state", act.state)
 		a := p.agents[act.agent]
-		order, env := runner.Order{Agent: a.name, State: act.state, Config: a.change.config, Revision: a.dataRevision, Unwell: a.unhealthy, HasRun: a.incidents.HasRun}, h.hookEnv(a)
-		mayFetch := a.fetching == "" && !a.awaitsAssets
+		order, env := runner.Order{Agent: a.name, State: act.state, Config: a.change.config, Revision: a.dataRevision, Unwell: a.unhealthy}, h.hookEnv(a)
+		mayFetch, running, hasRun := a.fetching == "" && !a.awaitsAssets, a.running, a.incidents.HasRun
 		h.runChange(ctx, act, func(ctx context.Context) string {
 			if h.runner != nil {
-				return textOf(h.bring(ctx, order, mayFetch))
+				return textOf(h.bring(ctx, order, mayFetch, running, hasRun))
 			}
 			return h.runOnChange(ctx, act, order.Config, env...)
 		})
@@ -274,6 +275,7 @@ func (h *Hive) runChange(ctx context.Context, a action, work func(context.Contex
 			if h.plan.finishChange(a, problem, h.now()) {
 				h.plan.scheduleReport(h.now())
 			}
+			h.restartIfMoved(h.plan.agents[a.agent])
 		})
 	})
 }

@@ -7,12 +7,14 @@ import (
 	"muster/wire"
 )
 
-// staging is the part of an [agent]'s state that tracks the download of its files and secrets. A
-// declared config that has any is accepted only once they are all on this host. Until then the agent
-// keeps the process, health checks and registration of its last accepted config. This file does no
-// I/O; fetch.go executes its decisions.
+// staging is the part of an [agent]'s state that tracks the preparation of a declared config: the
+// download of its files and secrets, and the lookup of its program if it would replace another. The
+// config is accepted only once both have succeeded. Until then the agent keeps the process, health
+// checks and registration of its last accepted config. This file does no I/O; fetch.go executes its
+// decisions.
 type staging struct {
 	awaitsAssets bool   // the declared config is valid, but not staged yet
+	lookupOnly   bool   // staging it needs no download, and so takes only a moment
 	staged       string // the declared config, once it is staged
 	fetching     string // the config that is being staged; "" for none
 
@@ -23,8 +25,9 @@ type staging struct {
 
 // deferAcceptance reports whether the agent's valid, declared config must be staged before it is
 // accepted. Only an agent that should be up waits, so that no download delays a stop.
-func (p *plan) deferAcceptance(a *agent, hasAssets bool) bool {
-	a.awaitsAssets = hasAssets && a.desiredState == wire.Up && a.staged != a.desiredConfig && !equalConfigs(a.desiredConfig, a.config)
+func (p *plan) deferAcceptance(a *agent, hasAssets, findProgram bool) bool {
+	a.lookupOnly = !hasAssets
+	a.awaitsAssets = (hasAssets || findProgram) && a.desiredState == wire.Up && a.staged != a.desiredConfig && !equalConfigs(a.desiredConfig, a.config)
 	if a.awaitsAssets && !a.running && (a.state == wire.Offline || a.state == wire.Paused) {
 		p.acceptConfig(a, "") // do not start the old version in the meantime
 	}
@@ -50,6 +53,10 @@ func (p *plan) dueFetches(now time.Time) (start, cancel []*agent, next time.Time
 	return start, cancel, next
 }
 
+// awaitsLookup reports whether the declared config is about to be accepted or refused. The previous
+// config is not started in the meantime, as it otherwise would be after a reboot.
+func (a *agent) awaitsLookup() bool { return a.awaitsAssets && a.lookupOnly && a.fetchError == "" }
+
 // fetchDue reports whether the declared config should be staged now.
 func (a *agent) fetchDue(now time.Time) bool {
 	return a.awaitsAssets && a.fetching == "" && !now.Before(a.fetchAt)
@@ -73,7 +80,7 @@ func (p *plan) finishFetch(a *agent, problem string, now time.Time) {
 	p.scheduleReport(now)
 }
 
-// fetchProblem returns the error to report for a failing download, or "".
+// fetchProblem returns the error to report for a failing download or lookup, or "".
 func (a *agent) fetchProblem() string {
 	if a.fetchError != "" && a.running {
 		return a.fetchError + "; the previous version keeps running"

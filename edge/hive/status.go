@@ -153,7 +153,7 @@ func (a *agent) warningText() string {
 	if a.change != nil && a.change.state != wire.Paused && a.running && a.stopTimeout > 0 && (a.unhealthy || !a.keepsProcess()) {
 		return fmt.Sprintf("waiting up to %v for the process to exit", a.stopTimeout)
 	}
-	if a.awaitsAssets && a.fetchError == "" {
+	if a.awaitsAssets && !a.lookupOnly && a.fetchError == "" {
 		return "fetching the files and secrets of the new config"
 	}
 	return a.warning

@@ -23,7 +23,6 @@ type Order struct {
 	Config   string // the agent's JSON config; "" for none
 	Revision uint64 // revision of the host's desired state; saved for a restarted hive (Found.Revision)
 	Unwell   bool   // health checks failed: restart the process, unless it is frozen, in which case only resume it
-	HasRun   bool   // the agent has run on this hive before, so a missing directory causes a [Notice]
 }
 
 // Bring reconciles an agent with the desired state: it starts, pauses, resumes, restarts, stops or
@@ -52,7 +51,7 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 		case o.State == wire.Paused && (p.Command != nil || configErr != nil):
 			r.saveState(a, o.Revision)
 			return current.Freeze(ctx)
-		case o.State == wire.Up && sameConfig:
+		case o.State == wire.Up && sameConfig && !r.moved(a, p):
 			r.saveState(a, o.Revision)
 			if wasFrozen, err := current.Resume(); err != nil || wasFrozen || !o.Unwell {
 				return err
@@ -68,7 +67,7 @@ func (r *Runner) Bring(ctx context.Context, o Order) error {
 	case o.State == wire.Destroyed:
 		return r.destroy(a)
 	case o.State == wire.Up && p.Command != nil:
-		if err := r.start(a, p, o); err != nil {
+		if err := r.start(a, p, o.Revision); err != nil {
 			return fmt.Errorf("cannot start: %w", err)
 		}
 	}
@@ -104,15 +103,11 @@ func (r *Runner) dirAndEnv(name string, p program) (dir string, env []string, er
 // start starts a new run of the agent. spawn creates the process, but lets it execute the program
 // only after the callback has written the state file, so that a later hive process can find every
 // running agent.
-func (r *Runner) start(a *agent, p program, o Order) error {
-	_, err := os.Lstat(r.workDir(a.name))
-	lost := o.HasRun && errors.Is(err, fs.ErrNotExist)
+func (r *Runner) start(a *agent, p program, revision uint64) error {
 	if err := os.MkdirAll(r.workDir(a.name), 0o700); err != nil {
 		return err
 	}
-	if lost {
-		r.notify(a.name, "its directory is new and empty, although this hive has run it before; if the host was reinstalled, restore the agent's data")
-	}
+	address := addressHash(r.address()) // first, so that a concurrent change of the address is noticed
 	dir, env, err := r.dirAndEnv(a.name, p)
 	if err == nil {
 		var notice string
@@ -141,12 +136,15 @@ func (r *Runner) start(a *agent, p program, o Order) error {
 		if p.isDemo {
 			spec.Program = selfExe
 		}
-		a.saved = savedState{Revision: o.Revision, BootID: r.bootID, Leader: leader, TextHash: p.textHash, Hash: p.hash, Began: time.Now(), LogOffset: logOffset}
+		a.saved = savedState{Revision: revision, BootID: r.bootID, Leader: leader, TextHash: p.textHash, Hash: p.hash, Began: time.Now(), LogOffset: logOffset, Address: address}
 		a.saved.StopSignal, a.saved.StopTimeoutMS = p.Stop.Signal, p.Stop.Timeout.Milliseconds()
 		return spec, a.saved.write(r.stateFile(a.name))
 	})
 	if err != nil {
 		cgroup.Remove()
+		if !p.isDemo && !errors.Is(err, os.ErrDeadlineExceeded) { // the lookup explains more than an errno does
+			err = cmp.Or(r.findProgram(a.name, p.Spec, p.Spec), err)
+		}
 		return err
 	}
 	r.Log.Info("agent started", "agent", a.name, "pid", a.saved.Leader.PID)
@@ -158,7 +156,7 @@ func (r *Runner) start(a *agent, p program, o Order) error {
 // supervise sets the agent's current run and waits in the background for its main process to exit.
 // An unexpected exit is recorded and sent on r.exits, and any remaining processes are stopped.
 func (r *Runner) supervise(a *agent, current *run) {
-	current.exitHandled = make(chan struct{})
+	current.exitHandled, current.address = make(chan struct{}), a.saved.Address
 	a.output.attach(current.Leader) // hold the log open, in case it is deleted or renamed
 	// The hash identifies the run's config. A state file from an older release has only TextHash.
 	a.hash.Store(new(cmp.Or(a.saved.Hash, a.saved.TextHash)))
@@ -172,11 +170,13 @@ func (r *Runner) supervise(a *agent, current *run) {
 			close(current.exitHandled)
 			return
 		}
-		if line := lastLine(r.Assets(a.name).Redact(a.output.runTail(current.startedAt))); line != "" {
-			reason += ": " + line
+		output, ran := a.output.runTail(current.startedAt), time.Since(current.startedAt)
+		failedToStart := ran < shortRun && len(output) < maxTailBytes && process.Failed(reason)
+		if quote := quoteOutput(r.Assets(a.name).Redact(output), failedToStart); quote != "" {
+			reason += ": " + quote
 		}
 		current.exited.Store(true)
-		a.exit.Store(&End{Why: reason, Ran: time.Since(current.startedAt)})
+		a.exit.Store(&End{Why: reason, Ran: ran})
 		close(current.exitHandled)
 		r.goBackground(func(ctx context.Context) {
 			defer context.AfterFunc(ctx, cancel)()

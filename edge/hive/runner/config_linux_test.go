@@ -122,3 +122,36 @@ func TestAgents_AreFreedWhenDestroyedOrForgotten(t *testing.T) {
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
 	r.eventually("the forgotten agent is dropped", func() bool { return len(r.all()) == 0 })
 }
+
+func TestCheck_ErrorNamesTheURLWithoutCredentials(t *testing.T) {
+	t.Parallel()
+	r, server := newRig(t), httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	port := server.Listener.Addr().(*net.TCPAddr).Port
+	r.apply(wire.Up, script(sleeps, fmt.Sprintf(`"check":{"http":"http://me:hunter2@:%d/healthz?key=hunter2"}`, port)))
+	if err, want := r.Look(t.Context(), "a", wire.Up), fmt.Sprintf("HTTP status 404 (GET http://localhost:%d/healthz)", port); err == nil || err.Error() != want {
+		t.Errorf("%v, want %s", err, want)
+	}
+}
+
+func TestAddress_ChangeRestartsOnlyAgentsThatUseIt(t *testing.T) {
+	t.Parallel()
+	const service = `"service":{"name":"web","address":":80"}`
+	for config, want := range map[string]bool{
+		script(sleeps, service): true, script("echo $MUSTER_ADDRESS; " + sleeps): true,
+		script(sleeps): false, script(sleeps, service, `"env":{"MUSTER_ADDRESS":"0.0.0.0"}`): false,
+	} {
+		r := newRig(t)
+		r.SetAddress("127.0.0.2")
+		first := r.apply(wire.Up, config)
+		r.Close()
+		r.open(r.Dir)
+		if r.SetAddress("127.0.0.2"); r.apply(wire.Up, config) != first {
+			t.Errorf("%s: restarted for the same address", config)
+		}
+		r.SetAddress("127.0.0.3")
+		if moved := r.Moved("a", config); moved != want || (r.apply(wire.Up, config) != first) != want || r.Moved("a", config) {
+			t.Errorf("%s: moved %t, restarted %t", config, moved, first.Gone())
+		}
+	}
+}

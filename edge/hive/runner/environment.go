@@ -1,6 +1,8 @@
 package runner
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"maps"
 	"slices"
 	"strings"
@@ -50,6 +52,30 @@ func (r *Runner) SetAddress(host string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.host = host
+}
+
+// Moved reports whether the agent's process must be restarted, because it was started with another
+// MUSTER_ADDRESS and its config depends on that address.
+func (r *Runner) Moved(name, config string) bool {
+	p, err := parse(config)
+	return err == nil && r.moved(r.find(name), p)
+}
+
+// moved spares other agents, because an address that is learned from NATS can change with any restart of
+// the hive.
+func (r *Runner) moved(a *agent, p program) bool {
+	current, address := a.current.Load(), addressHash(r.address())
+	return p.usesAddress && current != nil && current.address != "" && address != "" && current.address != address
+}
+
+// addressHash returns a short substitute for an address, which may not fit in a state file. It returns ""
+// for an unknown address.
+func addressHash(host string) string {
+	if host == "" {
+		return ""
+	}
+	sum := sha256.Sum256([]byte(host))
+	return hex.EncodeToString(sum[:8])
 }
 
 func (r *Runner) address() string {

@@ -63,8 +63,10 @@ func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program)
 	timeout := cmp.Or(p.Check.Timeout, defaultCheckTimeout)
 	checkCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	request := "" // describes an HTTP check in errors
 	if p.Check.HTTP != "" {
-		err = checkHTTP(checkCtx, p.checkURL(r.address()))
+		target := p.checkURL(r.address())
+		err, request = checkHTTP(checkCtx, target), " (GET "+displayURL(target)+")"
 	} else {
 		err = r.checkCommand(checkCtx, name, p)
 	}
@@ -76,10 +78,22 @@ func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program)
 	case checkCtx.Err() != nil:
 		err = fmt.Errorf("timed out after %v", timeout)
 	}
-	if p.Check.Strict && !outOfResources(err) {
-		return hook.No(err.Error())
+	if _, failed := errors.AsType[hook.No](err); failed || p.Check.Strict && !outOfResources(err) {
+		return hook.No(err.Error() + request)
 	}
-	return err
+	return fmt.Errorf("%w%s", err, request)
+}
+
+// displayURL returns a check's URL without the user and query, which may hold credentials.
+func displayURL(target string) string {
+	u, err := url.Parse(target)
+	if err != nil {
+		return "an invalid URL"
+	}
+	if u.Hostname() == "" {
+		u.Host = "localhost" + u.Host
+	}
+	return oneLine([]byte((&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()))
 }
 
 // checkCommand runs the check's command. Its error quotes the command's output, without secrets.

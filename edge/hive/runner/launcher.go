@@ -32,6 +32,9 @@ const (
 	demoAgentName = "muster-demo-agent"
 
 	specFD, errorFD = 3, 4 // the launcher reads its spec from specFD, and writes any error to errorFD
+
+	defaultPath   = "/usr/local/bin:/usr/bin:/bin" // for an agent without PATH
+	launchTimeout = 20 * time.Second               // the program may be on a hung mount
 )
 
 // init runs the launcher or the demo agent if this process was started as one. Neither reaches
@@ -76,11 +79,7 @@ func runLauncher() error {
 		return err
 	}
 	env := strings.Split(string(spec.Env), "\x00")
-	for _, v := range env { // look the program up in the agent's PATH
-		if path, ok := strings.CutPrefix(v, "PATH="); ok {
-			_ = os.Setenv("PATH", path)
-		}
-	}
+	_ = os.Setenv("PATH", searchPath(env)) // for LookPath
 	file, err := exec.LookPath(spec.Program)
 	if err != nil && !errors.Is(err, exec.ErrDot) {
 		return err
@@ -106,7 +105,7 @@ func spawn(out *os.File, dieWithParent bool, prepare func(process.ID) (launchSpe
 		return err
 	}
 	pid, err := syscall.ForkExec(selfExe, []string{launcherName}, &syscall.ProcAttr{
-		Env: []string{"GOMAXPROCS=1", "PATH=/usr/local/bin:/usr/bin:/bin"}, Sys: process.NewSession(dieWithParent),
+		Env: []string{"GOMAXPROCS=1"}, Sys: process.NewSession(dieWithParent),
 		Files: []uintptr{null.Fd(), out.Fd(), out.Fd(), specRead.Fd(), errorWrite.Fd()},
 	})
 	if err != nil {
@@ -136,7 +135,7 @@ func instructLauncher(pid int, specWrite, errorRead *os.File, prepare func(proce
 	if err != nil {
 		return err
 	}
-	deadline := time.Now().Add(20 * time.Second) // the program may be on a hung mount
+	deadline := time.Now().Add(launchTimeout)
 	if err := errors.Join(specWrite.SetDeadline(deadline), errorRead.SetDeadline(deadline), json.MarshalWrite(specWrite, spec), specWrite.Close()); err != nil {
 		return err
 	}

@@ -102,10 +102,28 @@ func (o *output) runTail(startedAt time.Time) []byte {
 	return text
 }
 
-// lastLine returns the last non-blank line of text.
-func lastLine(text []byte) string {
-	text = bytes.TrimSpace(text)
-	return oneLine(text[bytes.LastIndexAny(text, "\r\n")+1:])
+// A run that fails within shortRun has probably failed to start. Its error quotes up to quotedFirstLines
+// from the start of its output.
+const (
+	shortRun         = 30 * time.Second
+	quotedFirstLines = 3
+)
+
+// quoteOutput returns the last non-blank line of text. If withStart is true, the first lines come before
+// it, because many runtimes print the cause first, and end with a stack trace or their version. Indented
+// lines, which are usually stack frames or source code, are left out of those.
+func quoteOutput(text []byte, withStart bool) string {
+	lines := bytes.FieldsFunc(bytes.TrimSpace(text), func(r rune) bool { return r == '\r' || r == '\n' })
+	if len(lines) == 0 {
+		return ""
+	}
+	var quoted []string
+	for _, line := range lines[:len(lines)-1] {
+		if withStart && len(quoted) < quotedFirstLines && line[0] != ' ' && line[0] != '\t' {
+			quoted = append(quoted, oneLine(line))
+		}
+	}
+	return strings.Join(append(quoted, oneLine(lines[len(lines)-1])), " … ")
 }
 
 func (o *output) remove() error {

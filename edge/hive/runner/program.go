@@ -24,6 +24,9 @@ type program struct {
 	textHash   string // processHash of the JSON as written; older releases compare this one instead
 	configHash string // see [wire.LogQuery.ConfigHash]
 	isDemo     bool   // the command is a built-in stand-in, for demos
+	// usesAddress means that the agent is registered at the hive's address, or that its config mentions
+	// MUSTER_ADDRESS.
+	usesAddress bool
 }
 
 // parse parses a config; "" means no config. If the config has a command, an invalid "service"
@@ -36,7 +39,9 @@ func parse(config string) (program, error) {
 		err = nil
 	}
 	canonical := agentconfig.Canonical(c)
-	return program{Spec: spec, hash: processHash(canonical), textHash: processHash(c), configHash: canonical.Hash()}, err
+	_, overridden := spec.Env[addressVar]
+	usesAddress := !overridden && (strings.HasPrefix(spec.Service.Address, ":") || strings.Contains(config, addressVar))
+	return program{Spec: spec, hash: processHash(canonical), textHash: processHash(c), configHash: canonical.Hash(), usesAddress: usesAddress}, err
 }
 
 // processHash hashes every field except "check", "service" and an app's version, which can change
@@ -66,7 +71,8 @@ func SameProcess(config, other string) bool {
 // never waits for a start or stop.
 func (r *Runner) Keeps(name, config string) bool {
 	p, err := parse(config)
-	return err == nil && r.find(name).runsProgram(p)
+	a := r.find(name)
+	return err == nil && a.runsProgram(p) && !r.moved(a, p)
 }
 
 // runsProgram reports whether the agent has a live process that was started from p and is not being

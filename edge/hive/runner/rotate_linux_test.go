@@ -31,7 +31,7 @@ func TestOutput_ReturnsAfterTheLogIsRemoved(t *testing.T) {
 				_, err = stdout.WriteString(text)
 				r.must(err)
 				o.rotate()
-				if last := lastLine(o.runTail(time.Now())); last != strings.Fields(text[:min(6, len(text))])[0] || overLimit(stdout) || o.size() > maxLogBytes {
+				if last := quoteOutput(o.runTail(time.Now()), false); last != strings.Fields(text[:min(6, len(text))])[0] || overLimit(stdout) || o.size() > maxLogBytes {
 					t.Errorf("last line %q, log of %d bytes, sink over the limit: %t", last, o.size(), overLimit(stdout))
 				}
 			}

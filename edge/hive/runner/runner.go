@@ -14,6 +14,7 @@ package runner
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,6 +51,8 @@ type Options struct {
 	Configs bool   // run the commands in agents' configs; if false, they are ignored
 	Demo    bool   // run a placeholder for each agent without a command, and stop all agents on Close
 	Log     *slog.Logger
+
+	LastAddress string // the previous hive process's address, assumed for agents whose state file has none
 }
 
 // Runner runs the agents of one hive.
@@ -97,6 +100,7 @@ type agent struct {
 type run struct {
 	*process.Tree
 	startedAt   time.Time
+	address     string        // see savedState.Address
 	stopping    atomic.Bool   // a stop was requested, so an exit is expected
 	configHash  string        // see [wire.LogQuery.ConfigHash]; "" for an adopted process
 	exited      atomic.Bool   // the main process exited unexpectedly
@@ -116,7 +120,7 @@ type Found struct {
 
 // End describes an unexpected exit of an agent's main process.
 type End struct {
-	Why string        // the exit status and the last line of output
+	Why string        // the exit status and a quote from the output
 	Ran time.Duration // how long the process ran
 }
 
@@ -163,6 +167,7 @@ func Open(o Options) (r *Runner, found []Found, err error) {
 // identifies them as the agent's.
 func (r *Runner) adopt(name string, saved savedState, marked []process.ID) Found {
 	a := r.agent(name)
+	saved.Address = cmp.Or(saved.Address, addressHash(r.LastAddress))
 	a.saved, a.output.runStart = saved, saved.LogOffset
 	found := Found{Agent: name, Revision: saved.Revision, Stopping: !saved.KillAt.IsZero()}
 	if saved.Leader.PID != 0 {

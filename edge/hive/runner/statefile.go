@@ -35,6 +35,8 @@ type savedState struct {
 	KillAt    time.Time `json:"kill_at,omitzero"` // when to send SIGKILL; set once a stop has begun
 	TermSent  bool      `json:"told,omitzero"`    // the stop signal was sent; many programs abort on a second one
 
+	Address string `json:"address,omitzero"` // addressHash of the run's MUSTER_ADDRESS; older releases omit it
+
 	// The field "stop" of the run's config, which the config of a later Order may lack.
 	StopSignal    string `json:"stop_signal,omitzero"`
 	StopTimeoutMS int64  `json:"stop_timeout_ms,omitzero"`

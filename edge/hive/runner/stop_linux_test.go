@@ -102,17 +102,3 @@ func TestStop_OfChildrenAfterACrashCanBeInterrupted(t *testing.T) {
 		t.Error("the child was killed early")
 	}
 }
-
-func TestStart_GivesNoticeOfALostDirectory(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	for _, c := range []struct{ hasRun, delete, want bool }{{}, {hasRun: true}, {true, true, true}} {
-		if r.apply(wire.Offline, ""); c.delete {
-			r.must(os.RemoveAll(r.workDir("a")))
-		}
-		r.must(r.Bring(t.Context(), Order{Agent: "a", State: wire.Up, Config: script(sleeps), HasRun: c.hasRun}))
-		if got := r.notices(); strings.Contains(got, "directory is new") != c.want {
-			t.Errorf("%+v: notices %q", c, got)
-		}
-	}
-}

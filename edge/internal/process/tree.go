@@ -146,6 +146,13 @@ func Reap(pid int) string {
 	}
 }
 
+// Failed reports whether a description from [Tree.WaitLeader] is that of a non-zero exit status.
+func Failed(exit string) bool {
+	var status int
+	_, _ = fmt.Sscanf(exit, "exit status %d", &status) // other exits leave 0
+	return status != 0
+}
+
 const (
 	unknownExit = "ended" // describes an exit whose status is unavailable
 

@@ -205,6 +205,9 @@ func redactEnds(text, line []byte) []byte {
 	return text
 }
 
+// Entry returns the path of a staged file's contents.
+func (c Cache) Entry(f agentconfig.File) string { return c.path(asset{File: f}.key()) }
+
 // Remove deletes the cache.
 func (c Cache) Remove() error { return os.RemoveAll(c.dir) }
 
