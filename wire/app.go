@@ -147,6 +147,9 @@ type AppStatus struct {
 	Agents   []AppAgent        `json:"agents"`             // up to 100 hives, those with problems first
 	Failures []RolloutHive     `json:"failures,omitempty"` // the hives on which the newest version failed
 	Changes  []AppChange       `json:"changes"`            // up to 20, newest first
+
+	// FormerSelects holds the earlier selectors whose hives keep running the app until a prune.
+	FormerSelects []map[string]string `json:"former_selects,omitempty"`
 }
 
 // AppVersion describes one version of an app.

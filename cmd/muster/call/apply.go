@@ -30,7 +30,8 @@ type Apply struct {
 	Diff             bool          `aliases:"dry-run" help:"Show the changes without applying them (alias: --dry-run). The reader role may use this."`
 	Yes              bool          `short:"y" help:"Do not ask for confirmation."`
 	Owner            *string       `placeholder:"NAME" help:"Mark the apps as belonging to this set of files, for --prune."`
-	Prune            bool          `help:"Remove this owner's apps that the files omit, and stop an app on the hives that its new selector does not match. Their data stays. Requires --owner."`
+	Prune            bool          `help:"Remove this owner's apps that the files omit, and stop an app on the hives that its new selector does not match. Both require --owner. Also allow new labels to stop a whole app. Data stays."`
+	IgnoreOwner      bool          `help:"Take over, change or stop apps even if they have another owner than --owner."`
 	Detach           bool          `help:"Start the apps' rollouts without waiting for them."`
 	Output           outputFormat  `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal, and in a pipe a line of JSON for each hive and app that differs."`
 	Timeout          time.Duration `default:"15s" help:"Deadline for each request and its retries, at most 60s."`
@@ -61,10 +62,7 @@ The command shows the changes, asks for confirmation on a terminal, uploads file
 
 // Run computes the changes, asks for confirmation if the command is interactive, and makes them.
 func (c Apply) Run(ctx context.Context, std cli.Streams) error {
-	switch {
-	case c.Prune && c.Owner == nil:
-		return usageErrorf("--prune requires --owner, so that it removes only the apps of these files")
-	case c.Owner != nil && !wire.ValidName(*c.Owner):
+	if c.Owner != nil && !wire.ValidName(*c.Owner) {
 		return usageErrorf("--owner must match %s", wire.NamePattern)
 	}
 	client, err := newCaller(c.Flags, c.Timeout, nil)
@@ -86,9 +84,7 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	// permission, after which the client sends nothing more. Read-only users may not send dry-run
 	// requests, so read the stored state with a new client and compute the diffs locally.
 	if c.Diff && client.denied.Err() != nil {
-		if client, err = newCaller(c.Flags, c.Timeout, nil); err != nil {
-			return err
-		}
+		client = client.fork()
 		defer client.close()
 		plans, err = planAll(ctx, client, set.Hives, true)
 	}
@@ -105,6 +101,20 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	useTable := c.Output.useTable(std.Out)
 	if useTable { // the table replaces the lines of JSON
 		a.jsonOut, a.messages = io.Discard, std.Out
+	}
+	refusals, err := a.guard(ctx, std.Err, set)
+	if err != nil {
+		return exitWithCauses(exitCodeOf(err), nothingChanged, err)
+	} else if refusals != nil {
+		if useTable {
+			a.show(true)
+		}
+		return exitWithCauses(maxExitCode(refusals), nothingChanged, refusals...)
+	}
+	// An owner is not needed to let labels stop an app. Demanding one would make --prune also remove
+	// the apps that these files omit.
+	if c.Prune && c.Owner == nil && !slices.ContainsFunc(a.stops, func(s appStop) bool { return s.whole }) && (len(set.Apps) > 0 || !setsLabels(set.Hives)) {
+		return usageErrorf("--prune requires --owner, so that it removes only the apps of these files")
 	}
 	question := a.question()
 	a.confirmed = question != "" && !c.Yes && std.Attended() // Attended: stdin or stdout is a terminal
@@ -128,6 +138,7 @@ type application struct {
 	totalHives int     // in the files, including those without changes
 	plans      []*plan // of the hives that differ
 	apps       []*appPlan
+	stops      []appStop // that the new labels cause
 	uploads    []ship.File
 	confirmed  bool // the user is asked to confirm the displayed changes
 
@@ -160,12 +171,12 @@ func (a *application) question() string {
 	return ""
 }
 
-// show prints the changes as tables. Without withTables, it prints only what a prune would stop.
+// show prints the changes as tables. Without withTables, it prints only what would stop or replace agents.
 func (a *application) show(withTables bool) {
 	if withTables && len(a.plans) > 0 {
 		fmt.Fprintln(a.messages, diffTable(screen.Of(a.messages), a.plans))
 	}
-	if table := appTable(screen.Of(a.messages), a.apps, !withTables); table != "" {
+	if table := appTable(screen.Of(a.messages), a.apps, a.stops, !withTables); table != "" {
 		fmt.Fprintln(a.messages, table)
 	}
 }

@@ -40,10 +40,11 @@ func (p *appPlan) changesSelector() bool {
 // changesLabels means that the command also changes labels, so a selector may match more than it does now.
 func (c Apply) planApps(ctx context.Context, client *caller, set manifest.Set, changesLabels bool) (plans []*appPlan, err error) {
 	var rejections []error
+	prune := c.Prune && c.Owner != nil
 	for _, name := range slices.Sorted(maps.Keys(set.Apps)) {
 		app := set.Apps[name]
 		p := &appPlan{body: app.Body, relabels: changesLabels}
-		p.body.Owner, p.body.Prune = *cmp.Or(c.Owner, new("")), c.Prune
+		p.body.Owner, p.body.Prune = *cmp.Or(c.Owner, new("")), prune
 		err := client.request(ctx, wire.Subject(wire.App, "plan", name), p.body, &p.AppPlan)
 		if err == nil && p.changesSelector() && p.Hives == 0 && p.Unselected > 0 && !changesLabels {
 			err = cli.Exit(cli.Refused, wire.Invalid("select", "select matches no hive, but the app runs on %d; check the labels with muster declare search", p.Unselected))
@@ -60,24 +61,24 @@ func (c Apply) planApps(ctx context.Context, client *caller, set manifest.Set, c
 	if rejections != nil {
 		return nil, exitWithCauses(maxExitCode(rejections), nothingChanged, rejections...)
 	}
-	for query, more := (wire.Page{}), c.Prune; more; more = query.After != "" {
-		var page wire.Apps
-		if err := client.request(ctx, wire.Subject(wire.App, "list"), query, &page); err != nil {
-			return nil, exitWithCauses(exitCodeOf(err), nothingChanged, err)
+	if !prune {
+		return plans, nil
+	}
+	stored, err := listApps(ctx, client)
+	if err != nil {
+		return nil, exitWithCauses(exitCodeOf(err), nothingChanged, err)
+	}
+	for _, a := range stored {
+		if a.Owner == *c.Owner && set.Apps[a.App] == nil {
+			plans = append(plans, &appPlan{AppPlan: wire.AppPlan{AppChanged: wire.AppChanged{App: a.App}, Hives: a.Hives}, Removed: true})
 		}
-		for _, a := range page.Apps {
-			if a.Owner == *c.Owner && set.Apps[a.App] == nil {
-				plans = append(plans, &appPlan{AppPlan: wire.AppPlan{AppChanged: wire.AppChanged{App: a.App}, Hives: a.Hives}, Removed: true})
-			}
-		}
-		query.After = page.Next
 	}
 	return plans, nil
 }
 
 // appTable renders the planned changes of apps, or with onlyStops those that stop or replace agents. It returns ""
 // if there are none.
-func appTable(s screen.Screen, plans []*appPlan, onlyStops bool) string {
+func appTable(s screen.Screen, plans []*appPlan, stops []appStop, onlyStops bool) string {
 	var rows [][]screen.Cell
 	for _, p := range plans {
 		add := func(tone screen.Tone, format string, args ...any) {
@@ -90,6 +91,9 @@ func appTable(s screen.Screen, plans []*appPlan, onlyStops bool) string {
 		} else if p.wouldChange {
 			p.describe(add)
 		}
+	}
+	for _, stop := range stops {
+		rows = append(rows, []screen.Cell{{Text: stop.app}, {Text: stop.String(), Tone: screen.Bad}})
 	}
 	if rows == nil {
 		return ""

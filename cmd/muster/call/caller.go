@@ -27,6 +27,7 @@ import (
 // code; see [cli.Exit]. cli.Refused is the code for a rejected request, and cli.Fault for an
 // unexpected error.
 type caller struct {
+	flags   connection.Flags
 	timeout time.Duration
 	// requestID is the idempotency key of all changes of the command. An id is scoped to its subject,
 	// and no command changes one subject twice.
@@ -52,17 +53,25 @@ func newCaller(connFlags connection.Flags, timeout time.Duration, id *string) (*
 	if timeout <= 0 {
 		return nil, usageErrorf("--timeout must be greater than 0")
 	}
+	c := (&caller{flags: connFlags, timeout: timeout, requestID: *cmp.Or(id, new(nuid.Next()))}).fork()
+	c.idGiven = id != nil
+	return c, nil
+}
+
+// fork returns a caller with its own connection. A caller sends nothing more once NATS has denied one
+// of its requests, so a request that the user may lack permission for needs a fork.
+func (c *caller) fork() *caller {
 	denied, cancelOnDenial := connection.Refusable(context.Background())
-	c := &caller{timeout: timeout, requestID: *cmp.Or(id, new(nuid.Next())), idGiven: id != nil, denied: denied}
+	c = &caller{flags: c.flags, timeout: c.timeout, requestID: c.requestID, denied: denied}
 	c.connect = sync.OnceValue(func() (err error) {
 		// DialToAsk connects for request-reply only, without JetStream. Disable the reconnect
 		// buffer, so that a request that has timed out is not sent after a reconnect.
-		if c.nc, err = connFlags.DialToAsk(nats.Name("muster call"), nats.Timeout(2*time.Second), nats.ReconnectBufSize(-1), cancelOnDenial); err != nil {
+		if c.nc, err = c.flags.DialToAsk(nats.Name("muster call"), nats.Timeout(2*time.Second), nats.ReconnectBufSize(-1), cancelOnDenial); err != nil {
 			return connection.DialFailed(err)
 		}
 		return nil
 	})
-	return c, nil
+	return c
 }
 
 func (c *caller) close() {

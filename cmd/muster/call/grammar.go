@@ -180,6 +180,9 @@ func (c *opCommand) configure(function string, op spec.Op) {
 	if op.Command.Formats != nil { // only ops that read a rack's TOML file have extra formats
 		c.Plugins = append(c.Plugins, &c.keys) // --bgp-key, for the keys that such a file refers to
 	}
+	if c.isLabel() {
+		c.Plugins = append(c.Plugins, &c.label)
+	}
 	if c.acceptsManyHives() {
 		c.Plugins = append(c.Plugins, &c.multiHive)
 	}

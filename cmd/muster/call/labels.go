@@ -51,6 +51,15 @@ func searchFor(hives []string) wire.HiveSearch {
 	return wire.HiveSearch{}
 }
 
+func setsLabels(fleet manifest.Fleet) bool {
+	for _, hive := range fleet {
+		if len(hive.Labels) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // planLabels sets the label changes of plans. It sends no request unless a document sets labels.
 func planLabels(ctx context.Context, client *caller, fleet manifest.Fleet, plans []*plan) error {
 	var hives []string

@@ -117,6 +117,9 @@ func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *cal
 	if err == nil {
 		err = client.connect()
 	}
+	if err == nil {
+		err = c.checkStops(ctx, std.Err, client, hives, body)
+	}
 	// Changes: the op mutates state
 	if err == nil && c.op.Changes && !body.isDryRun() && !c.multiHive.Yes && std.Attended() {
 		action := strings.Join(append([]string{c.function, c.op.Name}, ids...), " ")

@@ -41,10 +41,11 @@ type opCommand struct {
 	op       spec.Op
 	// the CLI's alternatives to the API's names for the op, its fields and their values
 	aliases   aliases
-	parsed    reflect.Value      // generated struct that kong fills: the op's arguments, then its flags
-	flags     []fieldFlag        // one for each field of the request body
-	multiHive multiHiveFlags     // --hives and --select, which run the op on many hives (hosts)
-	keys      bgpKeys            // --bgp-key, which supplies the secrets that a rack's TOML file refers to
+	parsed    reflect.Value  // generated struct that kong fills: the op's arguments, then its flags
+	flags     []fieldFlag    // one for each field of the request body
+	multiHive multiHiveFlags // --hives and --select, which run the op on many hives (hosts)
+	keys      bgpKeys        // --bgp-key, which supplies the secrets that a rack's TOML file refers to
+	label     labelFlags
 	yaml      *document.Document // the file given with -f, if it is YAML
 	raw       []byte             // the body of an op that takes no JSON
 }
@@ -94,6 +95,9 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) (err error) {
 	}
 	if c.multiHive.isSet() {
 		return c.runOnHives(ctx, std, client, ids, body)
+	}
+	if err := c.checkStops(ctx, std.Err, client, ids, body); err != nil {
+		return err
 	}
 	response, err := c.send(ctx, client, ids, body)
 	switch e := parseErrorReply(response); {

@@ -20,6 +20,7 @@ type plan struct {
 	Changed  bool                        `json:"changed"`          // apply has changed the declaration
 	Agents   map[string]wire.AgentChange `json:"agents"`           // only the agents that differ, by name
 	Labels   map[string]labelChange      `json:"labels,omitempty"` // only the labels that differ
+	Stops    []string                    `json:"stops,omitempty"`  // the apps that the new labels stop on this hive
 
 	body       wire.Apply          // the declare.apply request, built from the files
 	labelsOnly bool                // the files give labels, but no agents

@@ -30,6 +30,9 @@ func Status(a *App, o Observation) wire.AppStatus {
 	if a.Candidate != nil {
 		s.Version, s.Failures = a.Candidate.Number, a.Candidate.Failures
 	}
+	for _, former := range a.Former {
+		s.FormerSelects = append(s.FormerSelects, former)
+	}
 	if a.Run != nil && a.Run.Started {
 		s.Rollout = a.Run.Name
 	}
