@@ -86,7 +86,7 @@ func TestEnd_QuotesTheStartOfAFailedStart(t *testing.T) {
 	const node = `printf 'loader:1148\n  throw err;\n  ^\n\nError: Cannot find module x\nRequire stack:\n- app.js\n    at load\n\nNode.js v20\n'; `
 	r := newRig(t)
 	for text, want := range map[string]string{
-		node + "exit 1":                "exit status 1: loader:1148 … Error: Cannot find module x … Require stack: … Node.js v20",
+		node + "exit 1":                "exit status 1: Node.js v20; its output began: loader:1148 | Error: Cannot find module x | Require stack:",
 		node + "exit 0":                "exit status 0: Node.js v20",
 		"seq 9999; " + node + "exit 1": "exit status 1: Node.js v20",
 	} {

@@ -109,9 +109,10 @@ const (
 	quotedFirstLines = 3
 )
 
-// quoteOutput returns the last non-blank line of text. If withStart is true, the first lines come before
-// it, because many runtimes print the cause first, and end with a stack trace or their version. Indented
-// lines, which are usually stack frames or source code, are left out of those.
+// quoteOutput returns the last non-blank line of text. If withStart is true, the first lines follow it,
+// because many runtimes print the cause first, and end with a stack trace or their version. Indented
+// lines, which are usually stack frames or source code, are left out of those. The last line comes first
+// so that it survives in summaries, which cut long errors.
 func quoteOutput(text []byte, withStart bool) string {
 	lines := bytes.FieldsFunc(bytes.TrimSpace(text), func(r rune) bool { return r == '\r' || r == '\n' })
 	if len(lines) == 0 {
@@ -123,7 +124,11 @@ func quoteOutput(text []byte, withStart bool) string {
 			quoted = append(quoted, oneLine(line))
 		}
 	}
-	return strings.Join(append(quoted, oneLine(lines[len(lines)-1])), " … ")
+	last := oneLine(lines[len(lines)-1])
+	if quoted == nil {
+		return last
+	}
+	return last + "; its output began: " + strings.Join(quoted, " | ")
 }
 
 func (o *output) remove() error {
