@@ -102,6 +102,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 			use(t, operator, reader)
 		}
 		usePrune(t, operator)
+		launch(t, s.argsAs("reader.reader", "status")...).waitExit(startLimit) // makes the replicas build health reports
 		mustRequest(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).mustSucceed(t)
 		useAssetsAsHive(t, operator, s.connect("hive.h1"))
 		useTriggers(t, s.connect("trigger.trigger"))

@@ -66,6 +66,11 @@ func (b *Bus) buildReport() (r health.Report) {
 	r.Host, _ = os.Hostname() // on error, the replica is shown by its id
 	var observing sync.WaitGroup
 	observing.Go(func() { r.Streams, r.Quotas = b.account.Observe(ctx) })
+	observing.Go(func() {
+		for _, fn := range b.functions() {
+			r.InUse = append(r.InUse, b.account.InUse(ctx, fn.Inspects)...)
+		}
+	})
 	for _, c := range b.Checks(ctx, b.functions()) {
 		if !c.OK {
 			r.Failing = append(r.Failing, c.Name+": "+c.Detail)

@@ -101,6 +101,7 @@ func New(deps Deps) spec.Function {
 		Tasks:        []func(context.Context){fleet.run},
 		Gauges:       []spec.Gauge{fleet.stateGauge(), fleet.noticeGauge()},
 		Glance:       statusSummary, // the service's section of `muster status`
+		Inspects:     []spec.BucketSpec{spec.Apps, spec.Files, spec.Secrets, spec.Functions},
 		AfterRestore: f.markRestored,
 		Ops: []spec.Op{
 			// A hot op has a non-blocking handler that delivers its reply through a callback. The

@@ -58,7 +58,7 @@ func TestSummary_AgentsInSyncMayNeedAttention(t *testing.T) {
 		all := r.newIndex()
 		expectLines(t, findingsOf(t, all),
 			"wrong failing off: db: its directory is new; web: no table",
-			"wrong crashing with crashes: db: killed; web: 3 crashes in 10 min, last: exit status 1",
+			"wrong crashing with crashes: db: killed; web: crashed 3 times in 10 minutes: exit status 1",
 			"wrong emptied with data at risk: db: its directory is new",
 			"under_way typos with warnings: db: unknown field a; web: unknown field b")
 		found, err := all.search(t.Context(), &spec.Request[wire.HiveSearch]{Body: wire.HiveSearch{Name: "emptied"}})

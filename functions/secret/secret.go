@@ -55,6 +55,7 @@ func New(deps Deps) runtime.Function {
 	secret := []string{"secret"}
 	return runtime.Function{
 		Name: wire.Secret, Version: "1.0.0", Description: "stores the secrets of agents", Added: true,
+		Glance:  &spec.Glance{Optional: true},
 		Buckets: append([]runtime.Use{{Bucket: spec.Secrets, Writes: true}}, references.HolderUses()...),
 		Keys:    []runtime.Key{{Bucket: wire.BucketSecrets, Key: valueKey("*", "*"), Writes: true}},
 		Tasks:   []func(context.Context){references.Collector(deps.Log, f.collect)},

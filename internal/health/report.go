@@ -22,6 +22,10 @@ type Report struct {
 	Failing []string `json:"failing"` // the /readyz checks that fail, with their details
 	Streams []Stream `json:"streams"`
 	Quotas  []Quota  `json:"quotas"` // JetStream storage limits and their usage; empty if usage could not be measured
+
+	// InUse lists the buckets that are known to hold records, among those of the optional functions
+	// that this replica does not serve.
+	InUse []string `json:"in_use,omitempty"`
 }
 
 // Stream is the state of one JetStream stream, which may back a key-value bucket.

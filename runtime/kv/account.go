@@ -95,6 +95,9 @@ func getOrStart[H interface{ monitor() }](a *Account, handles map[string]H, name
 // polled once. A nil result does not mean that the bucket is usable.
 func (a *Account) Use(ctx context.Context, use spec.Use) error {
 	k := a.Bucket(use.Bucket)
+	if use.Writes {
+		k.owned.Store(true)
+	}
 	if use.Views {
 		k.usesCachedReads.Store(true) // the function needs cached reads
 	}

@@ -53,6 +53,7 @@ type Bucket struct {
 	// starts
 	feedSkips       atomic.Int64
 	declared        atomic.Bool // a service has declared its use of this bucket with Account.Use
+	owned           atomic.Bool // a function of this process writes to the bucket
 	usesCachedReads atomic.Bool // at least one such service caches reads (spec.Use.Views), and so needs a feed
 }
 

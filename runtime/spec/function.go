@@ -35,6 +35,10 @@ type Function struct {
 	Ready       func() []Check          // additional checks for /readyz; may be nil
 	Glance      *Glance                 // its section of `muster status`; may be nil
 
+	// Inspects lists buckets of optional functions. The function's replicas report which of them hold
+	// records, so that `muster status` can tell a missing function from an unused one.
+	Inspects []BucketSpec
+
 	// AfterRestore, if not nil, makes the function's records safe to serve after they were restored
 	// from a backup. It runs before any function is served, and again with the same id if it fails.
 	AfterRestore func(ctx context.Context, id string) error

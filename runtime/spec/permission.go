@@ -59,7 +59,7 @@ func NeededOf(fns []Function, inbox string) Permissions {
 		fn.Buckets = slices.DeleteFunc(slices.Clone(fn.Buckets), func(u Use) bool { return u.Added })
 		fn.Keys = slices.DeleteFunc(slices.Clone(fn.Keys), func(k Key) bool { return k.Added })
 		fn.Asks = slices.DeleteFunc(slices.Clone(fn.Asks), func(a Ask) bool { return a.Added })
-		fn.Hears = nil
+		fn.Hears, fn.Inspects = nil, nil
 		fn.Glance = nil // the function's section of `muster status`
 		if !fn.Added {
 			original = append(original, fn)
@@ -176,6 +176,9 @@ func (g *grants) addFunction(fn *Function) {
 	}
 	for _, use := range fn.Buckets {
 		g.addBucket(use)
+	}
+	for _, b := range fn.Inspects {
+		g.publish(wire.APIStreamInfo(wire.BucketStream(b.Name)))
 	}
 	for _, spec := range fn.Streams() {
 		g.addStream(spec)

@@ -14,11 +14,11 @@ type Glance struct {
 	Title string   // the items that the section counts, such as "services"
 	More  string   // the command that lists all items
 	Ops   []string // the read-only ops that Look and the dashboard's pages call; used to derive permissions
-	// Optional means that Muster works without the function. Its absence is then no fault, and its
-	// section is left out while it has nothing to show.
+	// Optional means that Muster works without the function. Its absence is then no fault unless it has
+	// records, and its section is left out while it has nothing to show.
 	Optional bool
 
-	// Look fetches the current status.
+	// Look fetches the current status. If it is nil, status only checks that the function has a replica.
 	Look func(ctx context.Context, call AskOp) (Summary, error)
 }
 

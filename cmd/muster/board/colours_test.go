@@ -30,6 +30,6 @@ func TestHivePage_ShowsCrashesAndNotices(t *testing.T) {
 			},
 		})
 		f.expect("/hives/h1", http.StatusOK, `<div id="banner" class="wrong">`, `<mark class="wrong">needs attention`,
-			"4 crashes in 10 min; last exit: exit status 1", "its directory is new")
+			"crashed 4 times in 10 minutes; last exit: exit status 1", "its directory is new")
 	})
 }

@@ -84,6 +84,9 @@ func Open(dial func(...nats.Option) (*nats.Conn, error), name string, fns []spec
 		if g := fn.Glance; g != nil {
 			e.functionNames = append(e.functionNames, fn.Name)
 			e.optional[fn.Name], e.optional[g.Title] = g.Optional, g.Optional
+			if g.Look == nil {
+				continue
+			}
 			e.addSection(g.Title, g.More, func(ctx context.Context) (spec.Summary, error) {
 				sum, err := g.Look(ctx, e.opCaller(fn.Name))
 				if err != nil && g.Optional && !e.awaitSurvey().isServed(fn.Name) {

@@ -33,6 +33,7 @@ const pingQuietPeriod = 120 * time.Millisecond
 type functionReplicas struct {
 	function string
 	optional bool            // see [spec.Glance.Optional]
+	denied   bool            // the NATS user may not ping the function, so it may have replicas
 	versions map[string]int  // number of replicas by version
 	older    map[string]int  // number of replicas of older releases, by release name
 	ids      map[string]bool // IDs of the replicas that serve a health report
@@ -43,9 +44,13 @@ const (
 	replicaListCommand = "nats micro ls"
 )
 
-// withoutReplica says what happens while an optional function has no replica.
-var withoutReplica = map[string]string{
-	wire.Registry: "custom functions are unchecked and their reactions wait", wire.App: "apps are unchecked and do not change",
+// optionalFunctions gives the bucket of each optional function, and what happens while the function
+// has no replica.
+var optionalFunctions = map[string]struct{ bucket, effect string }{
+	wire.Registry: {wire.BucketFunctions, "custom functions are unchecked and their reactions wait"},
+	wire.App:      {wire.BucketApps, "apps are unchecked and do not change"},
+	wire.File:     {wire.BucketFiles, "hives cannot fetch files"},
+	wire.Secret:   {wire.BucketSecrets, "hives cannot fetch secrets"},
 }
 
 // unresponsiveFinding is shown when one of the status poll's requests timed out and its retry
@@ -60,7 +65,11 @@ var unresponsiveFinding = spec.Finding{
 // poll collected in s. A reply to a ping does not make a replica healthy: its health report must
 // also show no failing readiness checks.
 func (s *survey) replicas() (spec.Summary, error) {
-	sum := summarizeVersions(s.functions)
+	var inUse []string
+	for _, r := range s.reports {
+		inUse = append(inUse, r.InUse...)
+	}
+	sum := summarizeVersions(s.functions, inUse...)
 	for _, r := range s.reports {
 		f := spec.Finding{Name: cmp.Or(r.Host, r.id), Grade: spec.Wrong, More: replicaListCommand}
 		switch {
@@ -99,7 +108,8 @@ func (e *Eye) ping(ctx context.Context, replicas functionReplicas) error {
 			if name := release.Older(replica.Metadata); name != "" {
 				replicas.older[name]++
 			}
-			if id := replica.Metadata[health.ReplicaKey]; wire.ValidName(id) {
+			// A process serves health reports only if one of its functions accepts triggers.
+			if id := replica.Metadata[health.ReplicaKey]; wire.ValidName(id) && slices.Contains(wire.Triggerable(), replicas.function) {
 				replicas.ids[id] = true
 			}
 		}
@@ -114,8 +124,8 @@ func (e *Eye) ping(ctx context.Context, replicas functionReplicas) error {
 // summarizeVersions counts replicas by version. It adds a finding for each function that has no
 // replica, replicas of an older release, or mixed versions. Functions with the same number of
 // replicas of a version are listed in one count, such as "3 of 1.2.0 (declare, join)", because the
-// same processes usually serve them.
-func summarizeVersions(all []functionReplicas) (s spec.Summary) {
+// same processes usually serve them. inUse lists the buckets of optional functions that hold records.
+func summarizeVersions(all []functionReplicas, inUse ...string) (s spec.Summary) {
 	type group struct {
 		n       int
 		version string
@@ -130,16 +140,24 @@ func summarizeVersions(all []functionReplicas) (s spec.Summary) {
 				groups = append(groups, k)
 			}
 		}
+		optional := optionalFunctions[fn.function]
 		switch command := "nats micro ls " + wire.Service(fn.function); {
-		case len(versions) == 0 && fn.optional:
+		case fn.denied:
 			s.Findings = append(s.Findings, spec.Finding{
 				Name: fn.function, State: stateUnchecked, Grade: spec.UnderWay, More: command,
-				Detail: "no replica responds, so " + withoutReplica[fn.function] + "; start one: muster serve " + fn.function,
+				Detail: "this NATS user may not ping it: upgrade muster server, or run muster perms again and reload the servers",
 			})
 		case len(versions) == 0:
-			s.Add(spec.Finding{ // unlike a plain append, Add also counts the finding
-				Name: fn.function, State: "not served", Grade: spec.Wrong, More: command, Detail: "no replica responds; start one: muster serve " + fn.function,
-			})
+			f := spec.Finding{Name: fn.function, State: "not served", Grade: spec.Wrong, More: command, Detail: "no replica responds"}
+			if fn.optional {
+				f.Detail += ", so " + optional.effect
+			}
+			if f.Detail += "; start one: muster serve " + fn.function; !fn.optional || slices.Contains(inUse, optional.bucket) {
+				s.Add(f) // unlike a plain append, Add also counts the finding
+			} else {
+				f.State, f.Grade = stateUnchecked, spec.UnderWay
+				s.Findings = append(s.Findings, f)
+			}
 		case len(fn.older) > 0:
 			s.Findings = append(s.Findings, spec.Finding{
 				Name: fn.function, State: stateOutdated, Grade: spec.UnderWay, More: command, Detail: release.Warning(fn.older),

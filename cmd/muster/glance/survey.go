@@ -60,6 +60,7 @@ func (e *Eye) takeSurvey(ctx context.Context) *survey {
 		pings.Go(func() error {
 			err := e.attempt(ctx, wire.Ping(name), func(ctx context.Context) error { return e.ping(ctx, s.functions[i]) })
 			if e.optional[name] && errors.Is(err, errNotPermitted) { // the NATS user predates the function
+				s.functions[i].denied = true
 				return nil
 			}
 			return err

@@ -37,6 +37,9 @@ func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
 	const partly = "All is well, as far as it could be checked"
 	kill := func(s *survey, peer int) { s.deadInfo.Cluster.Replicas[peer].Active = time.Minute }
 	serverVersion := func(s *survey, v string) { s.deadInfo.Config.Metadata = map[string]string{health.VersionKey: v} }
+	addApp := func(s *survey, denied bool) {
+		s.functions = append(s.functions, functionReplicas{function: wire.App, optional: true, denied: denied})
+	}
 	olderUser := func(s *survey) { s.reports[0] = replicaReport{err: errReportUnsupported} }
 	for _, c := range []struct {
 		change          func(*survey)
@@ -58,6 +61,9 @@ func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
 		{func(s *survey) { s.reports[0].Streams = []health.Stream{{Name: wire.StreamEvents, Leader: "n1"}} }, "All is well", "--max-bytes"},
 		{func(s *survey) { serverVersion(s, "2.14.10") }, "All is well", "nats-server 2.14.10 slow"},
 		{func(s *survey) { serverVersion(s, "2.15.0"); s.deadInfo.State.Consumers = 800 }, "NATS servers need attention", "--max-consumers"},
+		{func(s *survey) { addApp(s, false) }, partly, "muster serve app"},
+		{func(s *survey) { addApp(s, false); s.reports[0].InUse = []string{wire.BucketApps} }, "Replicas need attention", "app not served"},
+		{func(s *survey) { addApp(s, true); s.reports[0].InUse = []string{wire.BucketApps} }, partly, "may not ping it"},
 		{olderUser, partly, "muster perms"},
 		{func(s *survey) { s.reports, s.functions[0].older = nil, map[string]int{"a13c4cc": 1} }, partly, "1 of a13c4cc"},
 	} {

@@ -87,8 +87,8 @@ func startProcess(ctx context.Context, options runtime.Options, c processConfig,
 		log.Info("dns", "address", c.dns.Addr())
 	}
 	p.fns = functions.Serving(functions.Process{Bus: bus, Log: log, DNS: c.dns, Enrolled: c.nodeChecks != nil}, c.functions)
-	// Only a function with a section in `muster status` has the permission to count the dead letters.
-	if slices.ContainsFunc(p.fns, func(fn runtime.Function) bool { return fn.Glance != nil }) {
+	// Only a function that accepts triggers has the permission to count the dead letters.
+	if slices.ContainsFunc(p.fns, func(fn runtime.Function) bool { return fn.Triggerable() }) {
 		reg.MustRegister(deadTriggersCollector{bus.Conn()})
 	}
 	if c.nodeChecks != nil {

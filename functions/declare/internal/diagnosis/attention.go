@@ -20,9 +20,9 @@ func AttentionOf(o *wire.Observed) Attention {
 	case o == nil:
 		return Attention{}
 	case o.Crashes >= wire.CrashLimit:
-		text := fmt.Sprintf("%d crashes in %.0f min", o.Crashes, wire.CrashWindow.Minutes())
+		text := fmt.Sprintf("crashed %d times in %.0f minutes", o.Crashes, wire.CrashWindow.Minutes())
 		if o.LastExit != "" {
-			text += ", last: " + o.LastExit
+			text += ": " + o.LastExit
 		}
 		if o.Notice != "" { // first, because it may be the cause and a long text is cut
 			text = o.Notice + "; " + text

@@ -237,7 +237,7 @@ func agentState(status wire.HiveStatus, name string) Cell {
 func describeCrashes(o *wire.Observed) string {
 	var parts []string
 	if o.Crashes > 1 {
-		parts = append(parts, fmt.Sprintf("%d crashes in %.0f min", o.Crashes, wire.CrashWindow.Minutes()))
+		parts = append(parts, fmt.Sprintf("crashed %d times in %.0f minutes", o.Crashes, wire.CrashWindow.Minutes()))
 	}
 	if o.LastExit != "" {
 		parts = append(parts, "last exit: "+o.LastExit)
