@@ -112,6 +112,9 @@ func (f *function) stateGauge() spec.Gauge {
 			page, err := f.page(ctx, "", math.MaxInt)
 			counts := map[string]int{}
 			for _, a := range page.Apps {
+				if a.Down && (a.State == wire.AppUpdating || a.State == wire.AppRollingBack) { // alerts ignore these states
+					a.State = wire.AppDegraded
+				}
 				counts[a.State]++
 			}
 			return counts, err
