@@ -171,6 +171,7 @@ type RolloutStatus struct {
 	Message    string        `json:"message"`     // why it failed, or what could not be rolled back
 	Worst      []RolloutHive `json:"worst"`       // up to 20 hives with problems, failed ones first
 
+	Automatic bool `json:"automatic,omitzero"` // the rollout has started its rollback by itself
 	// RollbackFailure is set if the rollout has halted during its rollback. Message ends with this text.
 	RollbackFailure string `json:"rollback_failure,omitzero"`
 }

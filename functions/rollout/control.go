@@ -71,7 +71,7 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 			case next.Ended() && !previous.Ended():
 				extra, err = f.cancellationWrites(ctx, name, &next)
 			}
-			if err != nil || next.State == previous.State {
+			if err != nil || next.State == previous.State && next.Automatic == previous.Automatic {
 				return v, err
 			}
 			*doc = next

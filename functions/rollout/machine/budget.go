@@ -146,21 +146,23 @@ func (l *Look) needsSlot(i int) bool {
 }
 
 // staysUp reports whether the instance on hive i is up, and has no write of the rollout still to apply.
+// A hive that was rolled back must also have proven that the old version works.
 func (l *Look) staysUp(i int) bool {
 	h, s := &l.Hives[i], &l.Sights[i]
-	return s.Condition != Silent && s.downFor == 0 && !l.writeUnconfirmed(i) && (s.applied || h.Phase == Waiting)
+	return s.Condition != Silent && s.downFor == 0 && !l.writeUnconfirmed(i) && (s.applied || h.Phase == Waiting) && !(h.Phase == Back && h.Unwell)
 }
 
 // admit reports whether hive i may be written now. If so, it charges the write to g.
 func (l *Look) admit(g *hiveGroups, i int) bool {
 	s, needsSlot, othersUp := &l.Sights[i], l.needsSlot(i), g.up
+	hasOldConfig := s.otherConfig && !l.Hives[i].Diverged // the change never took effect
 	if l.staysUp(i) {
 		othersUp--
 	}
 	switch {
 	case needsSlot && g.free <= 0:
 		return false
-	case l.Automatic && othersUp == 0 && s.Condition != Silent && s.downFor < briefOutage && !s.otherConfig:
+	case l.Automatic && othersUp == 0 && s.Condition != Silent && s.downFor < briefOutage && !hasOldConfig:
 		g.spared = append(g.spared, i)
 		return false
 	case needsSlot:
@@ -194,15 +196,15 @@ func (l *Look) selectHives(g *hiveGroups, limit int) {
 }
 
 // selectHive makes the write to hive i due. A hive that takes a slot keeps it until it is healthy.
-// One that was unhealthy anyway keeps it only until it serves again, provided that the change is proven.
+// One that was unhealthy with its declared config keeps it only until it serves again, provided that the change is proven.
 func (l *Look) selectHive(i int, proven bool) {
-	h := &l.Hives[i]
+	h, s := &l.Hives[i], &l.Sights[i]
 	h.Slot = h.Slot || h.Inherited || l.needsSlot(i)
-	h.Counts = h.Counts || h.Slot && (!proven || !h.Unwell || h.Inherited)
+	h.Counts = h.Counts || h.Slot && (!proven || !h.Unwell || h.Inherited || s.otherConfig)
 	h.Carried, h.Inherited = h.Carried || h.Inherited, false
 	switch h.Phase {
 	case Waiting:
-		h.Phase = Placed
+		h.Phase, h.Diverged = Placed, s.otherConfig
 	case Changed:
 		h.Phase = Recalled
 	default:

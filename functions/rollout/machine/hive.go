@@ -73,6 +73,9 @@ type Hive struct {
 	// Slot is set from the selection of a hive that needs a slot of the failure budget until the hive
 	// gives it back.
 	Slot bool `json:"slot,omitzero"`
+	// Diverged means that the hive did not have its declared config at its turn, so a rollback does not
+	// return it to what it ran.
+	Diverged bool `json:"diverged,omitzero"`
 	// Counts means that the hive uses the failure budget whenever it is not healthy.
 	Counts bool `json:"counts,omitzero"`
 	Failed bool `json:"failed,omitzero"` // missed its progress deadline

@@ -95,6 +95,11 @@ func (l *Look) refresh(answers []Answer) (elapsed Millis) {
 	if l.Renew && l.State == wire.RolloutRunning && slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.Phase == Recalled || h.Phase == Back }) {
 		l.Return()
 	}
+	for i := 0; !l.HasSlots && i < len(l.Hives); i++ {
+		h := &l.Hives[i]
+		h.Slot = h.Slot || h.Counts && h.usesBudget()
+	}
+	l.HasSlots = true
 	previousPass := l.Looked
 	if elapsed = l.tick(l.Now); l.awaitsReports() {
 		l.Driven, elapsed = l.Driven-elapsed, 0

@@ -36,6 +36,8 @@ type Record struct {
 	Renew   bool              `json:"renew,omitzero"`   // the next pass resets every hive's progress deadline
 
 	Automatic bool `json:"automatic,omitzero"` // the rollout has started its rollback by itself
+	// HasSlots is false if an older replica has saved the record, and so has dropped [Hive.Slot].
+	HasSlots bool `json:"has_slots,omitzero"`
 	// RollbackFailure is why the rollback has halted; "" unless the state is "halted".
 	RollbackFailure string `json:"rollback_failure,omitzero"`
 
@@ -112,15 +114,15 @@ func (r *Record) Resume() bool {
 }
 
 // Return starts a rollback, or continues one that has halted, unless one is running or has finished.
-// It is allowed in every state, so it always returns true.
+// An automatic rollback becomes one on request. Return is allowed in every state, so it returns true.
 func (r *Record) Return() bool {
 	if r.State == wire.RolloutCancelled || r.State == wire.RolloutSuperseded {
 		r.Message = ""
 	}
 	if r.State != wire.RolloutReturning && r.State != wire.RolloutReturned {
 		r.State, r.Renew, r.Tally.WaitingFor = wire.RolloutReturning, true, awaitingFirstPass
-		r.Automatic, r.RollbackFailure = false, ""
 	}
+	r.Automatic, r.RollbackFailure = r.Automatic && r.State == wire.RolloutReturned, ""
 	return true
 }
 

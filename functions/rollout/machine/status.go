@@ -123,7 +123,7 @@ func (r *Record) Status(name string) wire.RolloutStatus {
 	s := wire.RolloutStatus{
 		Rollout: name, By: r.By, State: r.State, Step: r.Step + 1, Hives: r.Hives, RolloutCounts: r.Tally.RolloutCounts,
 		WaitingFor: r.Tally.WaitingFor, Message: r.fullMessage(), RollbackFailure: r.RollbackFailure,
-		Worst: append([]wire.RolloutHive{}, r.Tally.Worst...),
+		Automatic: r.Automatic, Worst: append([]wire.RolloutHive{}, r.Tally.Worst...),
 	}
 	if r.RollbackFailure != "" {
 		s.WaitingFor = "rollback, cancel or a new rollout"

@@ -22,14 +22,17 @@ var update = flag.Bool("update-stories", false, "rewrite testdata/*.txt with the
 // behaviors are the ways in which a simulated hive (a managed host) can act.
 var behaviors = []string{
 	"good", "off", "silent", // always in sync, out of sync, or without reports
-	"breaks",  // out of sync while it has the change
-	"dies",    // stops reporting when it gets the change
-	"fixed",   // out of sync until it gets the change
-	"crashes", // with the change, out of sync for a moment every five seconds
-	"held",    // up, but out of sync until it gets the change
-	"revoked", // in sync unless it is rolled back
-	"flaps",   // restarts every other second, with any version
-	"killed",  // stops reporting twelve seconds after the change
+	"breaks",   // out of sync while it has the change
+	"dies",     // stops reporting when it gets the change
+	"fixed",    // out of sync until it gets the change
+	"crashes",  // with the change, out of sync for a moment every five seconds
+	"held",     // up, but out of sync until it gets the change
+	"decays",   // like held, and dies one second after the change
+	"stuck",    // always up, and never with its declared config
+	"relapses", // once it is rolled back, it is up only for every fourth second
+	"revoked",  // in sync unless it is rolled back
+	"flaps",    // restarts every other second, with any version
+	"killed",   // stops reporting twelve seconds after the change
 }
 
 // simulation is a world in which each hive acts according to its behavior.
@@ -54,7 +57,13 @@ func (s simulation) run(d Millis) {
 				s.setCondition(i, Off)
 			case n == "crashes" && h.hasChange() && s.now-h.since >= 5*second, n == "flaps" && s.now/second%2 == 0:
 				s.setDown(i, max(h.downFor, 1))
-			case n == "held" && h.changeRev == 0:
+			case n == "decays" && h.changeRev != 0 && (h.downFor == forever || h.condition == InSync && s.now-h.since >= second),
+				n == "relapses" && h.rollbackRev != 0 && s.now/second%4 != 0:
+				s.setCondition(i, Off)
+			case n == "stuck":
+				s.hosts[i].stopped = false
+				s.setDown(i, 0)
+			case (n == "held" || n == "decays") && h.changeRev == 0:
 				s.setDown(i, 0)
 			default:
 				s.setCondition(i, InSync)
@@ -89,6 +98,7 @@ func (s simulation) show() string {
 //
 //	start 5 {"max_off":2}  start a rollout over 5 hives; healthy_for defaults to 2s, deadline to 10s
 //	inherited h2           an earlier rollout left this hive unhealthy
+//	old-replica            a replica that knows no slots saves the rollout
 //	no-since               reports omit the time of the last state change
 //	breaks h1 h2           give these hives a behavior
 //	run 3s                 let time pass, with four reconcile passes per second
@@ -145,6 +155,11 @@ func (s *simulation) play(t *testing.T, line string) (hasResult bool) {
 	case words[0] == "inherited":
 		n, _ := strconv.Atoi(words[1][1:])
 		s.inherit(n - 1)
+	case line == "old-replica":
+		s.HasSlots = false
+		for i := range s.hives {
+			s.hives[i].Slot = false
+		}
 	case line == "no-since":
 		s.noSince = true
 	case words[0] == "run":
