@@ -41,6 +41,7 @@ type hive struct {
 
 	revision   uint64 // of the declaration; 0 if there is none
 	unreadable bool
+	restore    string // see [wire.Restored]
 	agents     []declaredAgent
 	// If the hive was removed, labels up to this revision are left over from before. See
 	// [wire.HeaderCELabels].
@@ -140,16 +141,20 @@ func (f *fleet) updater(set func(*hive, wire.Revision)) func(wire.Revision) {
 
 func (f *fleet) setDeclaration(h *hive, r wire.Revision) {
 	before := h.agents
-	h.revision, h.unreadable, h.agents, h.removedLabels = 0, false, nil, 0
+	h.revision, h.unreadable, h.agents, h.removedLabels, h.restore = 0, false, nil, 0, ""
 	if r.Absent() {
 		h.removedLabels, _ = strconv.ParseUint(r.First(wire.HeaderCELabels), 10, 64)
 		return
 	}
 	var record *struct {
-		Agents map[string]jsontext.Value `json:"agents"`
+		Agents   map[string]jsontext.Value `json:"agents"`
+		Restored jsontext.Value            `json:"restored"`
 	}
 	if h.revision, h.unreadable = r.Revision, json.Unmarshal(r.Value, &record) != nil || record == nil; h.unreadable {
 		return
+	}
+	if mark := (wire.Restored{}); record.Restored != nil && json.Unmarshal(record.Restored, &mark) == nil {
+		h.restore = mark.ID
 	}
 	for name, raw := range record.Agents {
 		var a struct {
@@ -234,7 +239,7 @@ func (f *fleet) observe(app string, selector machine.Selector, rollouts map[stri
 		if at < 0 && !h.unreadable && !selector.Matches(labels) {
 			continue
 		}
-		observed := machine.Hive{Name: h.name, Labels: labels, Revision: h.revision, Unreadable: h.unreadable}
+		observed := machine.Hive{Name: h.name, Labels: labels, Revision: h.revision, RestoredBy: h.restore, Unreadable: h.unreadable}
 		agent := declaredAgent{name: app}
 		if at >= 0 {
 			agent = h.agents[at]

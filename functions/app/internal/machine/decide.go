@@ -83,7 +83,7 @@ func Decide(a *App, o Observation) Decision {
 	}
 	p, stored := newPass(a.Clone(), o), a.Encode()
 	// Each step sees the record as it is stored, so that no request depends on an unsaved change.
-	for _, step := range []func(){p.endRetired, p.trackCandidate, p.followRun, p.detectManualRollback, p.beginRun, p.settle} {
+	for _, step := range []func(){p.endRetired, p.learnRestore, p.trackCandidate, p.followRun, p.detectManualRollback, p.beginRun, p.settle} {
 		if step(); !bytes.Equal(p.Encode(), stored) {
 			return Decision{Save: p.App}
 		}
@@ -98,6 +98,14 @@ func Decide(a *App, o Observation) Decision {
 		d.Recheck = recheckLater
 	}
 	return p.decision
+}
+
+// learnRestore gives the ID of the latest restore to an app that was created after it. The hives may
+// be holding the agents of an app of the same name that the backup lacks.
+func (p *pass) learnRestore() {
+	if i := slices.IndexFunc(p.selected, func(h *Hive) bool { return h.RestoredBy != "" }); i >= 0 && p.Restore == "" {
+		p.setRestore(p.selected[i].RestoredBy)
+	}
 }
 
 // trackCandidate records whether the candidate is healthy on a hive. A silent hive changes nothing.
@@ -186,6 +194,10 @@ func (p *pass) writeHives() (waiting bool) {
 			write(h, wire.Agent{State: wire.Offline, Patch: markStopped})
 		}
 	}
+	var good wire.Config
+	if p.Good != nil { // without the ID, a hive that holds its agent after a restore waits for a rollout
+		good = withRestore(p.Good.Config, "")
+	}
 	for _, h := range p.selected {
 		behind := p.Run == nil && !p.Candidate.isLive() && h.State != wire.Up && p.mustCatchUp(h)
 		switch {
@@ -201,13 +213,13 @@ func (p *pass) writeHives() (waiting bool) {
 		case p.good.missing(h) != nil:
 			waiting = true
 		case behind:
-			write(h, wire.Agent{Config: p.Good.Config})
+			write(h, wire.Agent{Config: good})
 		case h.State != "" && h.State != wire.Offline: // started by hand while it was not selected
 			write(h, wire.Agent{Patch: clearStopped})
 		case h.Edited && p.good.isOn(h):
 			write(h, wire.Agent{State: wire.Up, Patch: clearStopped})
 		default:
-			write(h, wire.Agent{State: wire.Up, Config: p.Good.Config})
+			write(h, wire.Agent{State: wire.Up, Config: good})
 		}
 	}
 	return waiting

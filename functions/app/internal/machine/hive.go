@@ -26,6 +26,13 @@ func withStamp(config wire.Config, stamp agentconfig.Stamp) wire.Config {
 	return agentconfig.Canonical(agentconfig.WithField(config, agentconfig.AppField, value))
 }
 
+// withRestore returns a version's config with another restore ID in its stamp.
+func withRestore(config wire.Config, id string) wire.Config {
+	stamp, _ := agentconfig.StampOf(config)
+	stamp.Restore = id
+	return withStamp(config, stamp)
+}
+
 // Config is what an app needs to know about a declared config.
 type Config struct {
 	agentconfig.Stamp
@@ -47,6 +54,7 @@ type Hive struct {
 	Labels map[string]string
 
 	Revision    uint64        // of the declaration; 0 if the hive is not declared
+	RestoredBy  string        // the ID of the latest restore that has brought the declaration back, or ""
 	DeclaredFor time.Duration // time since the agent's entry last changed
 	Unreadable  bool          // the declaration, or the agent's entry, cannot be decoded
 	State       wire.State    // the agent's declared state; "" if it is not declared

@@ -134,12 +134,12 @@ func TestRollback_SparesTheLastInstanceOfASupersededVersion(t *testing.T) {
 
 // restore pauses the app, while its hives run a version that the record does not know.
 func (s scene) restore() {
-	s.must(s.update(func(a *App, c Caller) error { a.Pause("r", c.Now); return nil }))
+	s.must(s.update(func(a *App, c Caller) error { a.Pause(restoreID, c.Now); return nil }))
 	for _, h := range s.hives {
 		h.lost = "newer"
 	}
 	s.onWrite = func(h *modelHive, w Write) {
-		if h.lost != "" && w.Agent.Config != adopted {
+		if h.lost != "" && strings.Contains(string(w.Agent.Config), `"restore"`) {
 			s.t.Errorf("%s was changed without a rollout: %+v", h.name, w)
 		}
 	}
@@ -160,6 +160,35 @@ func TestRestore_ResumingTakesTheNewestSecrets(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestRestore_ResumingAfterAFailedVersionTakesTheNewestSecrets(t *testing.T) {
+	s := shipped(t, "a", "broken")
+	s.restore()
+	s.secret = "s2"
+	s.must(s.resume())
+	s.expect("a/s2 a/s2 a/s2", "healthy")
+}
+
+func TestRestore_HivesThatTheBackupHasAsStoppedWaitForARollout(t *testing.T) {
+	s := shipped(t, "a")
+	s.label("h2", "db")
+	s.label("h3", "db")
+	s.expect("a/s1 offline offline", "healthy")
+	s.restore()
+	s.label("h2", "web")
+	s.label("h3", "web")
+	s.must(s.resume())
+	s.expect("a/s1 a/s1 a/s1", "healthy")
+}
+
+func TestRollback_AbortsARestartWithUnprovenSecrets(t *testing.T) {
+	s := shipped(t, "a", "b")
+	s.secret, s.hive("h1").rejects = "typo", "typo"
+	s.must(s.restart())
+	s.execute()
+	s.must(s.rollBack())
+	s.expect("b/s1 b/s1 b/s1", "healthy")
 }
 
 func TestRestore_AdoptsAgentsThatTheBackupLacks(t *testing.T) {

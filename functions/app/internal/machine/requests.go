@@ -235,30 +235,30 @@ func (a *App) Remove(owner string, c Caller) error {
 }
 
 // Pause stops all changes to hives after the restore with the given ID, because the record may be older
-// than what they run. It stamps the versions with that ID, so that a hive which holds its restored
-// agent accepts them from a later rollout.
+// than what they run.
 func (a *App) Pause(restore string, now time.Time) {
-	restamp := func(v Version) Version {
-		stamp, _ := agentconfig.StampOf(v.Config)
-		stamp.Restore = restore
-		v.Config = withStamp(v.Config, stamp)
-		return v
-	}
-	if a.Good != nil {
-		a.Good = new(restamp(*a.Good))
-	}
-	if a.Candidate != nil {
-		a.Candidate.Version = restamp(a.Candidate.Version)
-	}
-	if a.Restore = restore; !a.Paused {
+	if a.setRestore(restore); !a.Paused {
 		a.Paused = true
 		a.record(now, "restore", "paused after a restore")
 	}
 }
 
+// setRestore stamps the versions with the ID of a restore, so that a hive which holds its restored
+// agent accepts them from a rollout.
+func (a *App) setRestore(id string) {
+	a.Restore = id
+	if a.Good != nil {
+		a.Good = new(*a.Good)
+		a.Good.Config = withRestore(a.Good.Config, id)
+	}
+	if a.Candidate != nil {
+		a.Candidate.Config = withRestore(a.Candidate.Config, id)
+	}
+}
+
 // Resume ends a [App.Pause], with the backup's config and the newest secrets.
 func (a *App) Resume(prepare Prepare, c Caller) error {
-	if a.Paused && !a.Removed && (a.Candidate == nil || a.Candidate.isLive()) {
+	if a.Paused && !a.Removed && (a.Good != nil || a.Candidate.isLive()) {
 		config, err := prepare(agentconfig.Unpin(a.Current()))
 		if err != nil {
 			return err

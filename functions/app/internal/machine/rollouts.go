@@ -172,6 +172,8 @@ func (p *pass) followCandidate(status wire.RolloutStatus) {
 		} else if p.awaitsSuperseded() {
 			p.retireRun(p.Now)
 			p.endRollBack()
+		} else if c.Withdrawn && status.Automatic {
+			p.request("return", p.Run.Name)
 		}
 		return
 	case wire.RolloutRunning, wire.RolloutPaused:

@@ -245,6 +245,8 @@ func (p *pass) rollbackGap() string {
 	for _, h := range p.selected {
 		if h.State == wire.Up && h.Sync != insync.Silent && !h.Edited && h.Version > p.Good.number() {
 			return fmt.Sprintf("%s still has version %d", h.Name, h.Version)
+		} else if h.State == wire.Up && !h.Edited && h.Version == 0 {
+			return "what " + h.Name + " ran before is unknown"
 		}
 	}
 	if p.Good == nil || slices.ContainsFunc(p.selected, p.servesGood) {

@@ -64,15 +64,21 @@ func (a *App) RollbackTarget() int {
 	return a.Good.number()
 }
 
-// chooseTarget returns the good version that a request for a rollback means. A restart that is under way
-// is no new config, so its rollback goes as far back as it would after the restart.
+// isRestarting reports whether the candidate is a restart that is under way, and has no unproven secrets.
+// It is then as good as the good version.
+func (a *App) isRestarting() bool {
+	c := a.Candidate
+	return c.isLive() && sameConfig(&c.Version, a.Good) && (c.Serves || agentconfig.Equal(a.withSecretsInService(c.Config), c.Config))
+}
+
+// chooseTarget returns the good version that a request for a rollback means.
 func (a *App) chooseTarget(r wire.AppRollback) (*Version, error) {
 	kept := append([]Version{*a.Good}, a.older()...)
 	at := slices.IndexFunc(kept, func(v Version) bool { return !sameConfig(&v, a.Good) })
-	switch c := a.Candidate; {
+	switch {
 	case r.To != 0:
 		at = slices.IndexFunc(kept, func(v Version) bool { return v.Number == r.To })
-	case c != nil && (at < 0 || !c.isLive() || !sameConfig(&c.Version, a.Good)):
+	case a.Candidate != nil && (at < 0 || !a.isRestarting()):
 		at = 0
 	case at < 0 && a.Previous != nil && r.OldSecrets:
 		at = 1

@@ -41,6 +41,9 @@ type modelHive struct {
 	lost wire.Config
 }
 
+// restoreID identifies the only restore of a world.
+const restoreID = "r"
+
 type modelRollout struct {
 	start         wire.RolloutStart
 	status        wire.RolloutStatus
@@ -73,7 +76,7 @@ func (w *world) declare(h *modelHive, change wire.Agent) {
 	if change.Patch != "" {
 		h.agent.Config, _ = agentconfig.Patch(h.agent.Config, change.Patch)
 	}
-	if stamp, _ := agentconfig.StampOf(h.agent.Config); stamp.Restore == w.app.Restore && stamp.Version != 0 {
+	if stamp, _ := agentconfig.StampOf(h.agent.Config); stamp.Restore == restoreID {
 		h.lost = ""
 	}
 	w.lastRev++
@@ -97,6 +100,9 @@ func (w *world) observe() Observation {
 		}
 		if h.old {
 			seen.Features = nil
+		}
+		if h.lost != "" {
+			seen.RestoredBy = restoreID
 		}
 		seen.Up = h.agent.State == wire.Up && !h.isBroken()
 		if h.silent {
