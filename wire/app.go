@@ -126,6 +126,7 @@ type AppLine struct {
 	// Down is true if a version has been good, the agent should be up, and no hive can be serving it.
 	// State then says what Muster is doing about that.
 	Down    bool   `json:"down,omitzero"`
+	Silent  int    `json:"silent,omitzero"` // the number of its hives that are not reporting
 	Owner   string `json:"owner"`
 	Message string `json:"message"` // why the app is not healthy, or what it is waiting for
 }

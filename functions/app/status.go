@@ -82,8 +82,10 @@ var grades = map[string]spec.Grade{
 	wire.AppPaused: spec.Wrong, wire.AppUnreadable: spec.Wrong,
 }
 
-// summarize builds the section "apps" of `muster status`.
+// summarize builds the section "apps" of `muster status`. An app that has lost its hives comes first,
+// because the apps that are down may be failing for lack of it.
 func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err error) {
+	rank := map[string]int{}
 	for query := (wire.Page{}); ; {
 		var page wire.Apps
 		if err := call(ctx, "list", query, &page); err != nil {
@@ -97,9 +99,17 @@ func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err erro
 			if a.Down {
 				finding.State, finding.Grade = "down", spec.Wrong
 			}
-			sum.Add(finding)
+			switch sum.Add(finding); {
+			case a.Silent > 0 && a.Serving == 0:
+				rank[a.App] = 3
+			case a.Down:
+				rank[a.App] = 2
+			case a.Silent > 0:
+				rank[a.App] = 1
+			}
 		}
 		if query.After = page.Next; query.After == "" {
+			slices.SortStableFunc(sum.Findings, func(a, b spec.Finding) int { return rank[b.Name] - rank[a.Name] })
 			return sum, nil
 		}
 	}

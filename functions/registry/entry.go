@@ -1,7 +1,6 @@
 package registry
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -66,7 +65,7 @@ func (e *entry) status(function string, now time.Time) wire.CustomFunction {
 	s.Versions, s.Problems = slices.Compact(s.Versions), slices.Compact(s.Problems)
 	s.Problems = s.Problems[:min(len(s.Problems), custom.MaxProblems)]
 	if s.Replicas == 0 {
-		s.Problems = []string{fmt.Sprintf("no replica reports; start one, or run: muster registry remove %s", function)}
+		s.Problems = []string{"no replica reports; check its process and its host"}
 	}
 	return s
 }

@@ -124,7 +124,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 		// cannot go to a recreated bucket.
 		k.invalidations.Add(1)
 		if !old.Created.IsZero() && !k.spec.Leases { // an empty replacement would wrongly report every record as absent
-			state.err = k.errMissing("it existed before; restore it with its contents, or restart this process to create an empty one")
+			state.err = k.errMissing("it existed before; restore it with its contents, since restarting this process would create an empty one")
 			return state
 		}
 		if k.account.link.Custom {

@@ -33,3 +33,17 @@ func TestHivePage_ShowsCrashesAndNotices(t *testing.T) {
 			"crashed 4 times in 10 minutes; last exit: exit status 1", "its directory is new")
 	})
 }
+
+func TestAppPage_ShowsThatItIsDownAndWhy(t *testing.T) {
+	withBoard(t, "x", func(_ *testing.T, f *fixture) {
+		down := wire.AppLine{App: "web", State: wire.AppUpdating, Down: true, Version: 2, Good: 1, Hives: 1}
+		f.reply("app.list", wire.Apps{Apps: []wire.AppLine{down}})
+		f.expect("/apps", http.StatusOK, `<mark class="wrong">down`, `!class="under_way"`)
+		f.reply("app.status.web", wire.AppStatus{
+			AppLine: down, Versions: []wire.AppVersion{{Version: 1, State: "good"}},
+			Agents: []wire.AppAgent{{Hive: "h1", State: wire.AppHiveUnhealthy, Restarts: 17, LastExit: "exit status 1"}},
+		})
+		f.expect("/apps/web", http.StatusOK, `<div id="banner" class="wrong">`, `<mark class="wrong">down`, "updating", "<div>17</div>",
+			"last exit: exit status 1", `!class="well"`)
+	})
+}

@@ -56,7 +56,7 @@ func Status(a *App, o Observation) wire.AppStatus {
 	for _, state := range hiveStates {
 		s.Agents = append(s.Agents, byState[state][:min(len(byState[state]), maxAgents-len(s.Agents))]...)
 	}
-	s.Healthy, s.Versions = s.Counts[wire.AppHiveHealthy], a.describeVersions(byVersion)
+	s.Healthy, s.Silent, s.Versions = s.Counts[wire.AppHiveHealthy], s.Counts[wire.AppHiveSilent], a.describeVersions(byVersion)
 	if s.State, s.Message = p.describeApp(s.Counts, byState); s.State == wire.AppFailed && a.Candidate == nil {
 		s.Failures = a.CatchUpFailures
 	}

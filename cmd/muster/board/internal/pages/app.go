@@ -5,13 +5,25 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"muster/runtime/spec"
 	"muster/wire"
 )
 
+// appState returns the same state as the overview's section of apps.
+func appState(l wire.AppLine) string {
+	if l.Down {
+		return "down"
+	}
+	return l.State
+}
+
 // appGrade returns the same grade as the overview's section of apps.
 func appGrade(l wire.AppLine) spec.Grade {
+	if l.Down {
+		return spec.Wrong
+	}
 	switch l.State {
 	case wire.AppHealthy:
 		if l.Message != "" { // some hives have drifted or are no longer selected
@@ -34,7 +46,10 @@ func appHiveGrade(state string) spec.Grade {
 	return spec.Wrong
 }
 
-func versionGrade(state string) spec.Grade {
+func versionGrade(state string, appIsDown bool) spec.Grade {
+	if state == "good" && appIsDown { // it was good once, which says nothing about today
+		return ""
+	}
 	return map[string]spec.Grade{"good": spec.Well, "new": spec.UnderWay, "failed": spec.Wrong}[state]
 }
 
@@ -54,7 +69,7 @@ func loadApps(ctx context.Context, src Source, r Route) (Page, error) {
 	s := newList(r, list.Next, "app", "state", "version", "healthy hives", "detail")
 	for _, l := range list.Apps {
 		grade := appGrade(l)
-		s.addRow(link(apps, l.App), badge(l.State, grade), version(l.Version), progress(ratioBar("healthy hives", l.Healthy, l.Hives, grade)), text(l.Message))
+		s.addRow(link(apps, l.App), badge(appState(l), grade), version(l.Version), progress(ratioBar("healthy hives", l.Healthy, l.Hives, grade)), text(l.Message))
 	}
 	return Page{Sections: []Section{s}}, nil
 }
@@ -64,7 +79,7 @@ func loadApp(ctx context.Context, src Source, r Route) (Page, error) {
 	if err := src.Call(ctx, wire.App, "status", nil, &status, r.Name); err != nil {
 		return Page{}, err
 	}
-	p := Page{State: stateLabel(status.State), Grade: appGrade(status.AppLine), Message: status.Message, Sections: []Section{appSummary(status)}}
+	p := Page{State: stateLabel(appState(status.AppLine)), Grade: appGrade(status.AppLine), Message: status.Message, Sections: []Section{appSummary(status)}}
 	// A rollout that has brought the newest version to all hives adds nothing to the summary's link.
 	settled := status.Version == status.Good && status.State != wire.AppUpdating && status.State != wire.AppRollingBack
 	if !settled && wire.ValidName(status.Rollout) {
@@ -85,7 +100,13 @@ func loadApp(ctx context.Context, src Source, r Route) (Page, error) {
 
 func appSummary(status wire.AppStatus) Section {
 	s := Section{Title: "summary", Bars: []Bar{ratioBar("healthy hives", status.Healthy, status.Hives, appGrade(status.AppLine))}}
-	s.addFact("state", badge(status.State, appGrade(status.AppLine)))
+	s.addFact("state", badge(appState(status.AppLine), appGrade(status.AppLine)))
+	if status.Down && status.State != wire.AppDegraded {
+		s.addFact("meanwhile", text(stateLabel(status.State)))
+	}
+	if status.Serving > 0 || status.Down { // an older replica sends neither
+		s.addFact("serving hives", number(status.Serving))
+	}
 	s.addFact("newest version", version(status.Version))
 	s.addFact("last good version", version(status.Good))
 	if selector := formatLabels(status.Select); selector != "" {
@@ -97,9 +118,13 @@ func appSummary(status wire.AppStatus) Section {
 }
 
 func appHives(status wire.AppStatus) Section {
-	s := Section{Title: "hives", Columns: []string{"hive", "state", "version", "detail"}, Empty: "The app's status lists no hives."}
+	s := Section{Title: "hives", Columns: []string{"hive", "state", "version", "restarts", "detail"}, Empty: "The app's status lists no hives."}
 	for _, a := range status.Agents {
-		s.addRow(link(hives, a.Hive), badge(a.State, appHiveGrade(a.State)), version(a.Version), text(a.Detail))
+		detail := lines(a.Detail)
+		if !strings.Contains(a.Detail, a.LastExit) {
+			detail = append(detail, lines("last exit: "+a.LastExit)...)
+		}
+		s.addRow(link(hives, a.Hive), badge(a.State, appHiveGrade(a.State)), version(a.Version), number(a.Restarts), detail)
 	}
 	total := 0
 	var counts Cell
@@ -118,7 +143,7 @@ func appHives(status wire.AppStatus) Section {
 func appVersions(status wire.AppStatus) Section {
 	s := Section{Title: "versions", Columns: []string{"version", "state", "hives", "created", "by", "config"}, Empty: "The app has no versions."}
 	for _, v := range status.Versions {
-		s.addRow(version(v.Version), badge(v.State, versionGrade(v.State)), number(v.Hives), ago(v.Created), author(v.By),
+		s.addRow(version(v.Version), badge(v.State, versionGrade(v.State, status.Down)), number(v.Hives), ago(v.Created), author(v.By),
 			config(fmt.Sprintf("config-v%d", v.Version), v.Config))
 	}
 	return s

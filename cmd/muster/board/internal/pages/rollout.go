@@ -64,6 +64,7 @@ func loadRollout(ctx context.Context, src Source, r Route) (Page, error) {
 func rolloutProgress(title string, status wire.RolloutStatus) Section {
 	s := Section{Title: title}
 	s.addFact("state", badge(string(status.State), rolloutGrade(status.State, status.Done, status.Hives)))
+	s.addFact("rollback failed", text(status.RollbackFailure))
 	s.addFact("step", number(status.Step))
 	s.addFact("waiting for", text(status.WaitingFor))
 	for i, bar := range []Bar{
