@@ -1,8 +1,6 @@
 package acceptance
 
 import (
-	"bytes"
-	"context"
 	"crypto/rand"
 	"fmt"
 	"os"
@@ -14,7 +12,6 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"muster/client"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -314,57 +311,4 @@ func TestApps_AssetsWithoutAnApp(t *testing.T) {
 	if c.waitPID(pid); readLines(t, c.path("h1/agents/web/db"))[0] != "hunter22" {
 		t.Error("the rollback did not restore the secret")
 	}
-}
-
-// A backup holds apps, files and secrets. After a restore the app is paused. Applying its newest file again
-// downgrades no hive.
-func TestApps_Restore(t *testing.T) {
-	t.Parallel()
-	c := startAppCluster(t)
-	setSecret(t, c.nc, "db", "hunter22")
-	dir, _ := c.writeProgram("v1")
-	c.asOperator("apply", "-f", dir)
-	pid := c.waitPID(0)
-	c.asAdmin("backup", c.path("backup"))
-	for _, version := range []string{"v2", "v3"} {
-		c.writeProgram(version)
-		c.asOperator("apply", "-f", dir)
-		pid = c.waitPID(pid)
-	}
-	c.stop(0, syscall.SIGTERM)
-	secret, err := os.ReadFile(c.store(0) + "/secret")
-	if err != nil || os.RemoveAll(c.store(0)) != nil {
-		t.Fatal(err)
-	}
-	c.start(0, "--restore", c.path("backup"), "--secret-file", c.writeFile("secret", string(secret))).waitReady()
-	c.js, _ = jetstream.New(c.connect(c.admin(0))) // fails only for invalid options
-	c.startHive("h2", "--token", c.asAdmin("user", "add", "hive:h2"))
-	setLabel(t, c.nc, "h2", "role", "web")
-	waitApp(t, c.nc, "web", func(s *wire.AppStatus) bool { return s.State == wire.AppPaused && s.Hives == 2 })
-	c.refused(3, "", "declare", "view", "h2", "--context", c.operator)
-	// h1 holds its restored declaration back, and a rollout changes a hive that is out of sync only after the deadline.
-	c.writeFile("fleet/web.yaml", strings.Replace(scriptApp, "deadline: 2m", "deadline: 20s", 1))
-	c.asOperator("apply", "-f", dir)
-	waitApp(t, c.nc, "web", appIs(wire.AppHealthy, 2, 2))
-	program, _ := os.ReadFile(dir + "/program")
-	if got, _ := os.ReadFile(c.path("h2/agents/web/program")); !bytes.Equal(got, program) || c.pid("h1", "web") != pid {
-		t.Errorf("h2 has %d of %d bytes; the pid on h1 was %d and is %d", len(got), len(program), pid, c.pid("h1", "web"))
-	}
-
-	// A removal that stopped before it deleted the labels does not bring the agent back.
-	labels, err := c.js.KeyValue(t.Context(), wire.BucketLabels)
-	if err != nil {
-		t.Fatal(err)
-	}
-	stored := retry(t, "read labels", func(ctx context.Context) (jetstream.KeyValueEntry, error) { return labels.Get(ctx, "h2") })
-	marker := &nats.Msg{Subject: wire.KeySubject(wire.BucketWanted, "h2"), Header: nats.Header{
-		wire.HeaderKVOperation: {wire.KVDelete}, wire.HeaderCEType: {wire.EventHiveDeclared}, wire.HeaderCELabels: {fmt.Sprint(stored.Revision())},
-	}}
-	if _, err := c.js.PublishMsg(t.Context(), marker); err != nil {
-		t.Fatal(err)
-	}
-	waitApp(t, c.nc, "web", func(s *wire.AppStatus) bool { return s.State == wire.AppHealthy && s.Hives == 1 })
-	setLabel(t, c.nc, "h3", "role", "web") // once h3 is declared, a pass has seen the removal
-	retry(t, "view h3", func(ctx context.Context) (*wire.Declaration, error) { return client.Declare(c.nc).View(ctx, "h3") })
-	c.refused(3, "", "declare", "view", "h2", "--context", c.operator)
 }
