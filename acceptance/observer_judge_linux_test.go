@@ -62,12 +62,15 @@ func (i *appInstance) String() string {
 	return fmt.Sprintf("%s with %s on %s (pid %d)", i.version, i.password, i.hive, i.pid)
 }
 
-// served reports whether the instance was of use at some time between from and to. A version that
-// always fails within a second never is.
+// responded reports whether the instance responded successfully at some time between from and to.
+func (i *appInstance) responded(from, to time.Time) bool {
+	return !i.lastServed.IsZero() && !i.lastServed.Before(from) && !i.started.Add(webStartDelay).After(to)
+}
+
+// served is like responded, but false for a version that always fails within a second.
 func (i *appInstance) served(from, to time.Time) bool {
 	fault := faultOf(i.version)
-	return fault != "crash" && fault != "hang" && !i.lastServed.IsZero() &&
-		!i.lastServed.Before(from) && !i.started.Add(webStartDelay).After(to)
+	return fault != "crash" && fault != "hang" && i.responded(from, to)
 }
 
 // appClaim is a statement of Muster that an instance serves.
@@ -203,7 +206,7 @@ func (j *appJudge) isAutomaticRollback(from, to *appInstance) bool {
 
 func (j *appJudge) anotherServed(stopped *appInstance) bool {
 	return slices.ContainsFunc(j.instances, func(i *appInstance) bool {
-		return i.hive != stopped.hive && j.mayAppearServing(i, stopped.signalled, stopped.signalled)
+		return i.hive != stopped.hive && i.served(time.Time{}, stopped.signalled) && j.mayAppearServing(i, stopped.signalled, stopped.signalled)
 	})
 }
 
@@ -211,9 +214,12 @@ func (j *appJudge) anotherServed(stopped *appInstance) bool {
 // Muster need not know better.
 func (j *appJudge) mayAppearServing(i *appInstance, from, to time.Time) bool {
 	if i.servedUntilSignal {
-		return i.served(from.Add(-ownStopDelay), to)
+		return i.responded(from.Add(-ownStopDelay), to)
 	}
-	return i.served(j.knownSince(i.hive, from), to)
+	if faultOf(i.version) == "hang" {
+		from = from.Add(-webCheckTimeout)
+	}
+	return i.responded(j.knownSince(i.hive, from), to)
 }
 
 // judgeEnd judges an instance that has left the process table.

@@ -170,7 +170,7 @@ func (o *appOperator) ship(version, rollout string) {
 	case "migrate":
 		breaks = strings.Join(o.versions[:slices.Index(o.versions, version)], " ")
 	case "slow":
-		stop = "stop: {timeout: 1m}"
+		stop, rollout = "stop: {timeout: 1m}", strings.Replace(rollout, "deadline: 15s", "deadline: 2m", 1) // it must cover the stop
 	}
 	o.cluster.writeFile("settings", appSettings(version))
 	o.cluster.writeFile("web.yaml", fmt.Sprintf(`app: web

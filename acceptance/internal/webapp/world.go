@@ -116,7 +116,7 @@ func (w *world) start(fault string) {
 
 func (w *world) stopOn(signals <-chan os.Signal, fault string) {
 	<-signals
-	w.record(journalEntry{Event: "signal", Serving: w.listening.Load() && !w.refusesRequests()})
+	w.record(journalEntry{Event: "signal", Serving: w.listening.Load() && !w.refusesRequests() && fault != "hang"})
 	w.stopping.Store(true)
 	if fault == "slow" {
 		time.Sleep(slowStop)
