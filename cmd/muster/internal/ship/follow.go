@@ -115,6 +115,9 @@ func (f *Follower) outcome(s wire.AppStatus) (settled bool, err error) {
 // stateOf shows the hives that are done in the current rollout, or else the healthy ones.
 func (f *Follower) stateOf(ctx context.Context, s wire.AppStatus) progress.State {
 	state := progress.State{Title: fmt.Sprintf("%s %s version=%d", s.App, s.State, s.Version), Bars: []progress.Bar{{Name: "healthy", Done: min(s.Healthy, s.Hives), Total: s.Hives}}}
+	if s.Down {
+		state.Title += " down"
+	}
 	var rollout wire.RolloutStatus
 	isMoving := s.State == wire.AppUpdating || s.State == wire.AppRollingBack
 	if isMoving && s.Rollout != "" && f.request(ctx, wire.Subject(wire.Rollout, "status", s.Rollout), nil, &rollout) == nil && rollout.State == wire.RolloutRunning {
