@@ -127,3 +127,17 @@ func TestApply_AReaderSeesTheOperatorsDiff(t *testing.T) {
 		}
 	})
 }
+
+func TestDiffs_ShowTheEndOfALongCommand(t *testing.T) {
+	withAppFleet(t, func(t *testing.T, f appFleet) {
+		long := "serve, " + strings.Repeat("--verbose, ", 20) + "--last"
+		const want = `"--last"] → …`
+		for _, command := range []string{long, long + ", --new"} {
+			r := f.run(strings.Replace(appDocument("web", "web"), "serve", command, 1), "apply -f - -o table")
+			if expectOutput(t, r, cli.OK); command != long {
+				expectOutput(t, r, cli.OK, want, `"--last","--new"]`)
+			}
+		}
+		expectOutput(t, f.run("", "declare history h1 -o table"), cli.OK, want, `"--last","--new"]`)
+	})
+}
