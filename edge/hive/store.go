@@ -94,9 +94,13 @@ func readCacheFile(file string) (state savedState, err error) {
 // setDeclaration updates the declaration to save; revision 0 means that it was removed. It does
 // nothing on a nil store.
 func (s *localStore) setDeclaration(revision uint64, record []byte, now time.Time) {
-	if s != nil {
-		s.Revision, s.Record, s.SeenAt, s.dirty = revision, string(record), now.UTC(), true
+	if s == nil {
+		return
 	}
+	if revision == 0 {
+		record = nil
+	}
+	s.Revision, s.Record, s.SeenAt, s.dirty = revision, string(record), now.UTC(), true
 }
 
 // save writes the cache file. A failure does not stop the hive. problemChanged is true if this save
