@@ -52,4 +52,9 @@ rollout: {healthy_for: 100ms, deadline: 2m}
 	natstest.Eventually(t, startLimit, "the hive reports the move", func() bool {
 		return strings.Contains(c.asOperator("declare", "status", "h1"), "moved conf to .muster-moved-2-conf")
 	})
+
+	setSecret(t, c.nc, "db", "rotated")
+	natstest.Eventually(t, startLimit, "status names the user of the old secret", func() bool {
+		return strings.Contains(c.run("status", "--context", c.operator).out.String(), "an older version is in use by app web")
+	})
 }

@@ -62,6 +62,16 @@ type SecretChanged struct {
 	Secret  string `json:"secret"`
 	Version string `json:"version"` // the newest version; "" after a removal
 	Changed bool   `json:"changed"`
+
+	Outdated *SecretUsers `json:"outdated,omitzero"` // as in [SecretLine]
+	Warning  string       `json:"warning,omitzero"`  // as in [SecretLine]
+}
+
+// SecretUsers names up to ten of the apps and agents that use an older version of a secret.
+type SecretUsers struct {
+	Apps   []string `json:"apps"`
+	Agents []string `json:"agents"`        // as hive/agent: those that are declared up and belong to no app
+	More   int      `json:"more,omitzero"` // the number of further users
 }
 
 // SecretQuery is the request body of secret.list.
@@ -84,4 +94,7 @@ type SecretLine struct {
 	Set     time.Time `json:"set"`
 	By      string    `json:"by"`
 	Error   Code      `json:"error_code,omitempty"` // [CorruptRecord] if the record is unreadable
+
+	Outdated *SecretUsers `json:"outdated,omitzero"` // the users of older versions; nil if none are known
+	Warning  string       `json:"warning,omitzero"`  // describes Outdated, or says why it is unknown
 }

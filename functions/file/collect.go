@@ -74,7 +74,7 @@ func (f *function) collect(ctx context.Context) error {
 		return err
 	}
 	now := f.bucket.Now()
-	used, err := f.holders.Scan(ctx)
+	used, err := f.holders.ScanForCollection(ctx)
 	if err != nil {
 		return err
 	}

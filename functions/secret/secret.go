@@ -37,6 +37,7 @@ type function struct {
 	bucket  *runtime.Bucket
 	records *store.Store[*record]
 	holders references.Holders
+	users   *references.Users
 }
 
 func newFunction(deps Deps) *function {
@@ -44,7 +45,8 @@ func newFunction(deps Deps) *function {
 	if bus := deps.Bus; bus != nil {
 		f.bucket = bus.Bucket(spec.Secrets)
 		f.records = runtime.Store(f.bucket, codec)
-		f.holders = references.Holders{Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted)}
+		f.holders = references.Holders{Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted), Reports: bus.Bucket(spec.Reported)}
+		f.users = references.NewUsers(f.holders.Apps, f.holders.Declarations)
 	}
 	return f
 }
@@ -55,7 +57,7 @@ func New(deps Deps) runtime.Function {
 	secret := []string{"secret"}
 	return runtime.Function{
 		Name: wire.Secret, Version: "1.0.0", Description: "stores the secrets of agents", Added: true,
-		Glance:  &spec.Glance{Optional: true},
+		Glance:  statusSection,
 		Buckets: append([]runtime.Use{{Bucket: spec.Secrets, Writes: true}}, references.HolderUses()...),
 		Keys:    []runtime.Key{{Bucket: wire.BucketSecrets, Key: valueKey("*", "*"), Writes: true}},
 		Tasks:   []func(context.Context){references.Collector(deps.Log, f.collect)},
@@ -65,12 +67,12 @@ func New(deps Deps) runtime.Function {
 		Ops: []runtime.Op{
 			runtime.NewOp[wire.SecretQuery, wire.Secrets](runtime.Op{
 				Name: "list", Description: "lists the secrets, without their values",
-				Command: spec.Command{Lists: "secret", Help: map[string]string{"names": "List only these secrets."}},
+				Command: spec.Command{Lists: "secret", Omit: []string{"outdated"}, Help: map[string]string{"names": "List only these secrets."}},
 			}, f.list),
 			runtime.NewOp[wire.Raw, wire.SecretChanged](runtime.Op{
 				Name: "set", Description: "stores a new version of a secret, and restarts nothing", IDs: secret, Changes: true, NoTrigger: true,
 				Codes:   []wire.Code{wire.RequestIDReused, wire.CorruptRecord, wire.Contended},
-				Command: spec.Command{Examples: []string{"db < password.txt", "tls-key -f server.key"}},
+				Command: spec.Command{Examples: []string{"db < password.txt", "tls-key -f server.key"}, Omit: []string{"outdated"}},
 			}, f.set),
 			runtime.NewOp[struct{}, wire.SecretChanged](runtime.Op{
 				Name: "remove", Description: "deletes a secret that is not in use", IDs: secret, Changes: true, NoTrigger: true,
@@ -107,7 +109,9 @@ func (f *function) set(ctx context.Context, r *runtime.Request[wire.Raw]) (any, 
 	if err != nil {
 		return nil, err
 	}
-	return wire.SecretChanged{Secret: name, Version: result.Doc.Newest, Changed: result.Changed}, nil
+	reply := wire.SecretChanged{Secret: name, Version: result.Doc.Newest, Changed: result.Changed}
+	reply.Outdated, reply.Warning = f.outdated(name, result.Doc, f.syncUsers(ctx, result.Doc))
+	return reply, nil
 }
 
 func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (any, error) {
@@ -147,18 +151,28 @@ func (f *function) list(ctx context.Context, r *runtime.Request[wire.SecretQuery
 	}
 	var page wire.Secrets
 	names, page.Next = runtime.CutPage(names, r.Body.After, limit)
-	page.Secrets, err = parallel.Map(ctx, names, func(ctx context.Context, name string) (wire.SecretLine, error) {
+	records, err := parallel.Map(ctx, names, func(ctx context.Context, name string) (*record, error) {
 		stored, err := f.records.View(ctx, name)
 		if err != nil && wire.AsError(err).Code == wire.CorruptRecord {
-			return wire.SecretLine{Secret: name, Error: wire.CorruptRecord}, nil
-		} else if err != nil || stored.Revision == 0 {
-			return wire.SecretLine{}, err
+			return nil, nil //nolint:nilnil // listed as corrupt below
 		}
-		newest := stored.Doc.Versions[len(stored.Doc.Versions)-1]
-		return wire.SecretLine{Secret: name, Version: newest.ID, Set: newest.Set, By: newest.By}, nil
+		return stored.Doc, err
 	})
-	page.Secrets = slices.DeleteFunc(page.Secrets, func(s wire.SecretLine) bool { return s.Secret == "" })
-	return page, err
+	if err != nil {
+		return nil, err
+	}
+	syncErr := f.syncUsers(ctx, records...)
+	for i, secret := range records {
+		if secret == nil {
+			page.Secrets = append(page.Secrets, wire.SecretLine{Secret: names[i], Error: wire.CorruptRecord})
+		} else if len(secret.Versions) > 0 { // otherwise it was removed
+			newest := secret.Versions[len(secret.Versions)-1]
+			line := wire.SecretLine{Secret: names[i], Version: newest.ID, Set: newest.Set, By: newest.By}
+			line.Outdated, line.Warning = f.outdated(names[i], secret, syncErr)
+			page.Secrets = append(page.Secrets, line)
+		}
+	}
+	return page, nil
 }
 
 // fetch relies on NATS permissions: only a hive may publish to the subject with its name.
@@ -176,7 +190,7 @@ func (f *function) fetch(ctx context.Context, r *runtime.Request[struct{}]) (any
 
 // collect deletes the old versions that have been unused for a day.
 func (f *function) collect(ctx context.Context) error {
-	return f.age(ctx, func() (references.InUse, error) { return f.holders.Scan(ctx) })
+	return f.age(ctx, func() (references.InUse, error) { return f.holders.ScanForCollection(ctx) })
 }
 
 // age updates the old versions of all secrets. It calls scan only if there are any.

@@ -21,11 +21,11 @@ import (
 )
 
 // Holders are the buckets whose records can keep a file or secret in use.
-type Holders struct{ Apps, Rollouts, Declarations store.Log }
+type Holders struct{ Apps, Rollouts, Declarations, Reports store.Log }
 
-// HolderUses returns what a function must declare in order to call [Holders.Scan].
+// HolderUses returns what a function must declare in order to use [Holders].
 func HolderUses() []spec.Use {
-	return []spec.Use{{Bucket: spec.Apps, Index: true}, {Bucket: spec.Rollouts, Index: true}, {Bucket: spec.Wanted, Index: true}}
+	return []spec.Use{{Bucket: spec.Apps, Index: true}, {Bucket: spec.Rollouts, Index: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true}}
 }
 
 // Everything stands for all keys in a rollout's list of replaced references, if that list would be
@@ -81,16 +81,23 @@ func (h Holders) Scan(ctx context.Context) (InUse, error) {
 	return used, nil
 }
 
+// appRecord holds the fields of an app's record that this package reads.
+type appRecord struct {
+	Candidate appVersion   `json:"candidate"`
+	Good      appVersion   `json:"good"`
+	Previous  appVersion   `json:"previous"`
+	Earlier   []appVersion `json:"earlier"` // further targets for a rollback
+	Removed   bool         `json:"removed"`
+}
+
+type appVersion struct {
+	Config   wire.Config `json:"config"`
+	Failure  string      `json:"failure"`   // of a candidate
+	RollBack bool        `json:"roll_back"` // of a candidate
+}
+
 func (u InUse) addApp(r wire.Revision) error {
-	type version struct {
-		Config wire.Config `json:"config"`
-	}
-	var app struct {
-		Candidate version   `json:"candidate"`
-		Good      version   `json:"good"`
-		Previous  version   `json:"previous"`
-		Earlier   []version `json:"earlier"` // further targets for a rollback
-	}
+	var app appRecord
 	err := json.Unmarshal(r.Value, &app)
 	for _, v := range append(app.Earlier, app.Candidate, app.Good, app.Previous) {
 		u.add(Keys(v.Config), "a version of app "+r.Key)
@@ -128,12 +135,21 @@ func (u InUse) addRollout(r wire.Revision) error {
 	return nil
 }
 
-func (u InUse) addDeclaration(r wire.Revision) error {
+// agentsOf decodes a revision of a declaration.
+func agentsOf(r wire.Revision) (map[string]wire.Agent, error) {
+	if r.Absent() || !wire.ValidName(r.Key) {
+		return nil, nil
+	}
 	var d struct {
 		Agents map[string]wire.Agent `json:"agents"`
 	}
 	err := json.Unmarshal(r.Value, &d)
-	for name, a := range d.Agents {
+	return d.Agents, err
+}
+
+func (u InUse) addDeclaration(r wire.Revision) error {
+	agents, err := agentsOf(r)
+	for name, a := range agents {
 		if a.State != wire.Destroyed && agentconfig.MayRefer(a.Config) {
 			u.add(Keys(a.Config), fmt.Sprintf("agent %s of hive %s, until it is destroyed or gets another config", name, r.Key))
 		}
