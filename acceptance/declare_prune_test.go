@@ -4,6 +4,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -41,6 +42,7 @@ func TestDeclare_LifeOfAHive(t *testing.T) {
 		hive.signal(syscall.SIGKILL)
 		hive.waitExit(startLimit)
 		declare("set h1 web --state destroyed", `"changed":true`)
+		<-time.After(wire.ReportStale) // remove waits for a hive until it is silent
 		declare("remove h1 --confirm h1 --output table", "unconfirmedweb")
 	})
 }
