@@ -49,7 +49,7 @@ func (o *appOperator) expectHaltedRollback(hive string, serving int) {
 
 // The new password fails on one hive for a local reason, and the old one no longer works.
 func rollbackToARevokedPassword(o *appOperator) {
-	o.ship("v1", quickRollout)
+	o.ship("v1", canaryRollout)
 	o.rotate()
 	o.breakAll("h2")
 	o.restart()
@@ -62,7 +62,7 @@ func rollbackToARevokedPassword(o *appOperator) {
 // A migration breaks the old version while the new one serves on one hive and fails on the next.
 func rollbackAfterAMigration(o *appOperator) {
 	o.breakAll("h2")
-	o.ship("v2", quickRollout)
+	o.ship("v2", canaryRollout)
 	o.expect("h2 is stopped", func() bool { return o.serving["h2"] == nil })
 	o.breakAll("v1")
 	o.expectHaltedRollback("h2", 1)
@@ -116,7 +116,7 @@ func applyAfterARestore(o *appOperator) {
 	o.restore()
 	o.expect("the hives have reconnected", func() bool { return o.countHives("silent") == 0 })
 	o.pause(3 * time.Second)
-	o.ship("v3", quickRollout)
+	o.ship("v3", canaryRollout)
 	o.expectHealthy("v3")
 
 	o.ship("v4-crash", patientRollout)
@@ -184,11 +184,11 @@ func consecutiveBadVersions(o *appOperator) {
 	o.ship("v3-hang", haltingRollout)
 	o.expectStarted("v3-hang")
 	o.restartServer(func() {})
-	o.ship("v4-crash", quickRollout)
+	o.ship("v4-crash", canaryRollout)
 	o.expect("the app is rolled back", func() bool {
 		return o.status.State == "failed" && strings.Contains(o.status.Message, "rolled back to version 1")
 	})
-	o.ship("v1", quickRollout)
+	o.ship("v1", canaryRollout)
 	o.expectHealthy("v1")
 }
 

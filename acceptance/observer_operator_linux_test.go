@@ -18,7 +18,7 @@ import (
 
 // Rollout settings of the observed app.
 const (
-	quickRollout   = "steps: [1, 100%], healthy_for: 2s, deadline: 15s, on_failure: rollback"
+	canaryRollout  = "steps: [1, 100%], healthy_for: 2s, deadline: 15s, on_failure: rollback"
 	haltingRollout = "healthy_for: 2s, deadline: 15s"
 	patientRollout = "healthy_for: 2s, deadline: 2m"
 	defaultRollout = ""

@@ -98,7 +98,7 @@ func (r *randomIncidents) run(command func()) {
 }
 
 func (r *randomIncidents) shipOneOf(faults ...string) {
-	r.ship(r.nextVersion(pickOne(r.random, faults...)), pickOne(r.random, quickRollout, quickRollout, haltingRollout, haltingRollout+", on_failure: rollback"))
+	r.ship(r.nextVersion(pickOne(r.random, faults...)), pickOne(r.random, canaryRollout, canaryRollout, haltingRollout, haltingRollout+", on_failure: rollback"))
 	r.command = r.apply
 }
 
