@@ -196,7 +196,7 @@ func (w *appWatcher) judgePending() (verdicts []error) {
 func (w *appWatcher) readJournal() {
 	for {
 		part, err := w.journal.ReadBytes('\n')
-		if w.unread = append(w.unread, part...); err == io.EOF { //nolint:errorlint // bufio does not wrap it
+		if w.unread = append(w.unread, part...); err == io.EOF {
 			return
 		}
 		var e struct {

@@ -49,11 +49,9 @@ func (w *world) record(e journalEntry) {
 	}
 	e.Time, e.Hive, e.Version, e.PID = time.Now(), w.hive, w.version, os.Getpid()
 	f, err := os.OpenFile(filepath.Join(w.dir, "journal"), os.O_WRONLY|os.O_APPEND, 0)
-	if err == nil {
-		defer f.Close()
-		err = json.NewEncoder(f).Encode(e)
-	}
 	must(err)
+	must(json.NewEncoder(f).Encode(e))
+	must(f.Close())
 }
 
 func must(err error) {
