@@ -35,7 +35,16 @@ func TestReleased_AppAfterServerUpgrade(t *testing.T) {
 	f.change(f.old, "restart", "v1", "second")
 	f.ship(f.old, "v3", "second")
 
+	// The old hive would ignore stop.timeout, and kill the agent after 10 s.
+	applyApp(t, f.nc, "slow", webApp(`{"command":["sleep","600"],"stop":{"timeout":"1m"}}`))
+	waitApp(t, f.nc, "slow", func(s *wire.AppStatus) bool {
+		return s.Good == 1 && s.Healthy == 1 && s.Counts[wire.AppHiveUnsupported] == 1 && strings.Contains(s.Message, "upgrade this hive")
+	})
+	if fileExists(f.old.path("h2/agents/slow")) {
+		t.Error("the old hive has started a config that it does not support")
+	}
 	f.upgradeHive("h2")
+	waitApp(t, f.nc, "slow", appIs(wire.AppHealthy, 1, 2))
 	f.checkHealthy("web")
 	f.change(f.current, "restart", "v3", "second")
 	f.ship(f.current, "v4", "second")
@@ -48,6 +57,7 @@ func TestReleased_AppBeforeServerUpgrade(t *testing.T) {
 	t.Parallel()
 	f := startMixedFleet(t, 1, "h1", "h2")
 	f.ship(f.old, "v1", "first")
+	f.old.writeFile("h1/agents/web/key", "overwritten") // through a hard link, this changes the old hive's cache
 	f.upgradeHive("h1")
 	f.checkHealthy("web")
 	f.checkReads(f.current)

@@ -4,6 +4,7 @@ package acceptance
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -63,6 +64,20 @@ func (f *mixedFleet) replaceNode(c *serverCluster, i int) {
 	c.stop(i, syscall.SIGTERM)
 	c.start(i)
 	c.waitReady()
+}
+
+// restore replaces the only node by a current one that starts from a backup.
+func (f *mixedFleet) restore(backup string) {
+	f.t.Helper()
+	c := f.current
+	c.stop(0, syscall.SIGKILL)
+	if c.secret == "" {
+		c.secret = c.writeFile("secret", readLines(f.t, c.store(0)+"/secret")[0])
+	}
+	if err := os.RemoveAll(c.store(0)); err != nil {
+		f.t.Fatal(err)
+	}
+	c.start(0, "--restore", backup).waitReady()
 }
 
 // upgradeHive restarts a hive on its store, with the current binary.

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -152,27 +151,43 @@ func TestReleased_Backup(t *testing.T) {
 	c := n.current
 	n.old.asAdmin("backup", c.path("by-old"))
 	c.asAdmin("backup", c.path("by-current"))
-	c.secret = c.writeFile("secret", readLines(t, c.store(0)+"/secret")[0])
 	for _, file := range []string{"by-current", "by-old"} {
-		c.stop(0, syscall.SIGKILL)
-		if err := os.RemoveAll(c.store(0)); err != nil {
-			t.Fatal(err)
-		}
-		c.start(0, "--restore", c.path(file)).waitReady()
-		n.checkStored("state", "message", "changes", "revision")
+		n.restore(c.path(file))
+		n.checkStored("state", "message", "changes", "revision", "config_hash")
 		waitApp(t, n.nc, "web", func(s *wire.AppStatus) bool { return s.State == wire.AppPaused })
 	}
 	c.refused(3, "a restore voids all tokens", "login", n.unused, "--out", c.path("bob.json"))
-	n.command(c, "app", "resume", "web")
+	n.checkStarts("web")
+	n.command(c, "app", "resume", "web") // takes the newest secrets
+	n.wantStart("web", "v2", "second", "h1")
 	n.checkHealthy("web")
 
 	// A new hive needs the restored files, and both versions of the secret.
 	n.hiveNames = append(n.hiveNames, "h2")
 	c.startHive("h2", "--token", c.asAdmin("user", "add", "hive:h2"))
 	setLabel(t, n.nc, "h2", "role", "web")
-	n.wantStart("web", "v2", "first", "h2")
+	n.wantStart("web", "v2", "second", "h2")
 	n.checkHealthy("web")
-	n.change(c, "restart", "v2", "second")
+	n.command(c, "app", "rollback", "web", "--to", "1", "--old-secrets")
+	n.wantStart("web", "v1", "first", "h1", "h2")
+}
+
+// The hives run a newer version than the backup has. One stays old, and one is upgraded while it holds the
+// restored declaration back.
+func TestReleased_HivesAfterRestore(t *testing.T) {
+	t.Parallel()
+	f := startMixedFleet(t, 1, "h1", "h2")
+	f.ship(f.old, "v1", "first")
+	f.old.asAdmin("backup", f.old.path("backup"))
+	f.ship(f.old, "v2", "first")
+	f.restore(f.old.path("backup"))
+	for _, hive := range f.hiveNames {
+		waitHive(t, f.nc, hive, func(s *wire.HiveStatus) bool { return strings.Contains(s.Problem, "web would get another config") })
+	}
+	f.upgradeHive("h1")
+	f.checkStarts("web")
+	f.ship(f.current, "v3", "first")
+	f.checkHealthy("web")
 }
 
 // releasedBank returns the custom function of package banktest, as built against the third release.

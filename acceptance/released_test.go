@@ -327,6 +327,10 @@ func releasedUsers(t *testing.T, release, file string) {
 	}
 	if release == thirdRelease {
 		useApp(t, operator, reader)
+		status := launchReleased(t, musterBinary(), s.argsAs("reader.reader", "status", "-o", "table")...)
+		if status.waitExit(startLimit) > 1 || strings.Contains(status.out.String(), "not served") {
+			t.Errorf("status exits with %d:\n%s%s", status.exitCode, status.out, status.err)
+		}
 		useFile(t, operator, reader)
 		useSecret(t, operator, reader)
 	}
@@ -336,7 +340,7 @@ func releasedUsers(t *testing.T, release, file string) {
 	for _, p := range replicas {
 		natstest.Eventually(t, startLimit, "the replica is ready, and names any missing permissions", func() bool {
 			status, body := p.get("/readyz")
-			return status == 200 && strings.Contains(body, "run muster perms again") == (release != thirdRelease)
+			return status == 200 && strings.Contains(body, "run muster perms again")
 		})
 		if p.signal(syscall.SIGTERM); p.waitExit(startLimit) != 0 {
 			t.Error("a replica does not stop in order")

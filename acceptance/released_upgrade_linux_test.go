@@ -39,7 +39,11 @@ func startReleasedFleet(t *testing.T, release string) releasedFleet {
 	for _, h := range f.hives {
 		h.process = newProgram(t, "hive", "--nats", f.url, "--name", h.name, "--run", "--store", h.store, "--look-every", webCheckEvery.String())
 		h.process.cmd.Path = file
-		h.process.cmd.Env = append(h.process.cmd.Env, "MUSTER_ADDRESS="+h.address) // its agents inherit this
+		if release == secondRelease {
+			h.process.cmd.Env = append(h.process.cmd.Env, "MUSTER_ADDRESS="+h.address) // its agents inherit this
+		} else {
+			h.process.cmd.Args = append(h.process.cmd.Args, "--address", h.address)
+		}
 		h.process.start()
 		f.request("declare.set."+h.name+".web", f.plainAgent("v1")).mustSucceed(t)
 		f.request("declare.label."+h.name, `{"labels":{"tier":"web"}}`).mustSucceed(t)
