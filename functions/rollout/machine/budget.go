@@ -106,13 +106,17 @@ func (l *Look) classify() *hiveGroups {
 			g.awaited = append(g.awaited, i)
 		}
 	}
-	// An instance that is still stopped must not lose its slot to one that has served since. In a
+	// A slot stays with its hive, and otherwise goes to the instance that has been down longest. In a
 	// rollout, a hive that is selected keeps its place in the step.
 	claim := func(i int) Millis {
-		if h, d := &l.Hives[i], l.Sights[i].downFor; !h.Slot || d == 0 && h.Phase != Placed {
-			return d
+		switch h, down := &l.Hives[i], min(l.Sights[i].downFor, restartWindow); {
+		case h.Phase == Placed:
+			return forever
+		case h.Slot:
+			return restartWindow + 1 + down
+		default:
+			return down
 		}
-		return forever
 	}
 	slices.SortStableFunc(g.ahead[rankHolding], func(a, b int) int { return cmp.Compare(claim(b), claim(a)) })
 	// An app brings its silent hives up to date when they return, within the budget.
@@ -163,7 +167,9 @@ func (l *Look) admit(g *hiveGroups, i int) bool {
 	case needsSlot && g.free <= 0:
 		return false
 	case l.Automatic && othersUp == 0 && s.Condition != Silent && s.downFor < briefOutage && !hasOldConfig:
-		g.spared = append(g.spared, i)
+		if g.spared = append(g.spared, i); needsSlot && l.Hives[i].Slot {
+			g.free-- // it keeps that slot
+		}
 		return false
 	case needsSlot:
 		g.free--
@@ -199,8 +205,8 @@ func (l *Look) selectHives(g *hiveGroups, limit int) {
 // One that was unhealthy with its declared config keeps it only until it serves again, provided that the change is proven.
 func (l *Look) selectHive(i int, proven bool) {
 	h, s := &l.Hives[i], &l.Sights[i]
-	h.Slot = h.Slot || h.Inherited || l.needsSlot(i)
-	h.Counts = h.Counts || h.Slot && (!proven || !h.Unwell || h.Inherited || s.otherConfig)
+	h.Slot = h.Slot || l.needsSlot(i)
+	h.Counts = h.Counts || h.Inherited || h.Slot && (!proven || !h.Unwell || s.otherConfig)
 	h.Carried, h.Inherited = h.Carried || h.Inherited, false
 	switch h.Phase {
 	case Waiting:

@@ -48,14 +48,16 @@ func (l *Look) updateHealth(i int, previousPass Millis) {
 	}
 	h.setHealthy(l.evaluateHealth(h, s, previousPass), l.Driven)
 	// After a restore, no list may remember the rollout that has stopped this instance.
-	h.Inherited = h.Inherited || !l.Tally.Seen && h.Phase == Waiting && s.interrupted && s.Condition == Off
+	if !l.Tally.Seen && h.Phase == Waiting && s.interrupted && s.Condition == Off {
+		h.Inherited, h.Slot = true, true
+	}
 	h.Inherited, h.Carried = h.Inherited && h.Unwell, h.Carried && h.Unwell
 	servesAgain := s.applied && s.Condition != Silent && s.Follows >= h.Made
-	h.Slot = h.Slot && (h.writePending() || h.Unwell && (h.Counts || !servesAgain))
+	h.Slot = h.Slot && (h.writePending() || h.Unwell && (h.Counts || h.Inherited || !servesAgain))
 	switch {
 	// A hive that was healthy with the change and has broken since must not block the rollback.
 	case l.isReverting() && h.Phase == Changed:
-		h.Counts = h.Counts && (h.Slot || h.Failed)
+		h.Counts = h.Counts && (h.Slot || h.Failed || h.Carried)
 	case h.writePending():
 	case !h.Unwell && !h.Counts:
 		// A hive that is healthy after its turn becomes subject to the budget, with a full deadline.

@@ -155,3 +155,20 @@ func TestSteps_AnIdleHiveDoesNotFillOne(t *testing.T) {
 		t.Errorf("the running hive should be the first step: %+v", l)
 	}
 }
+
+// h1 has broken by itself since its change, and h2 has never been healthy with it.
+func TestInherit_TheSlotStaysWithTheHiveThatWasStopped(t *testing.T) {
+	p, _ := parse(``)
+	earlier := Record{Tally: Tally{Seen: true}}
+	listed := earlier.LeftUnhealthy(nil, []Hive{
+		{Name: "h1", Phase: Changed, Counts: true, Unwell: true}, {Name: "h2", Phase: Changed, Counts: true, Unwell: true, Slot: true},
+	})
+	for _, h2Down := range []Millis{0, 3 * second} {
+		l := Look{Record: Begin("id", p, 2, 0), Hives: []Hive{{Name: "h1"}, {Name: "h2"}}}
+		Inherit(l.Hives, listed)
+		l.Sights = []Sight{{Condition: Off, downFor: 16 * second}, {Condition: Off, downFor: h2Down}}
+		if l.Advance(nil); l.Hives[0].Phase != Waiting || l.Hives[1].Phase != Placed {
+			t.Errorf("h2 is down for %s: %+v", h2Down, l.Hives)
+		}
+	}
+}

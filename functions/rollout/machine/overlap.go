@@ -35,11 +35,15 @@ func findHive(hives []Hive, name string) *Hive {
 // Inherit sets Inherited on the hives named in unhealthy, which earlier rollouts left unhealthy. It
 // omits a hive that this rollout has already selected or changed, unless that hive is now skipped.
 // The next reconcile pass clears the mark on hives that have recovered.
+//
+// A hive that holds a [Hive.Slot] is listed twice, which older replicas treat like once.
 func Inherit(hives []Hive, unhealthy []string) {
+	seen := map[string]bool{}
 	for _, name := range unhealthy {
 		if h := findHive(hives, name); h != nil && (h.Left != "" || h.Phase == Waiting || h.Phase == Already) {
-			h.Inherited = true
+			h.Inherited, h.Slot = true, h.Slot || seen[name]
 		}
+		seen[name] = true
 	}
 }
 
@@ -52,15 +56,19 @@ const maxListedUnhealthy = 10_000
 // removed, and adds hives that count against the failure budget because of r. If the result is
 // longer than maxListedUnhealthy, the oldest entries are dropped.
 func (r *Record) LeftUnhealthy(listed []string, hives []Hive) []string {
-	isListed := map[string]bool{}
+	entries := map[string]int{}
 	next := slices.DeleteFunc(slices.Clone(listed), func(name string) bool {
 		h := findHive(hives, name)
-		isListed[name] = true
+		entries[name]++
 		// Tally.Seen is false until a reconcile pass has evaluated the hives' health.
 		return h != nil && r.Tally.Seen && (h.Left == Removed || h.Left == "" && !h.Unwell && !h.Inherited && !h.writePending())
 	})
 	for i := range hives {
-		if h := &hives[i]; h.usesBudget() && !isListed[h.Name] {
+		h := &hives[i]
+		if h.usesBudget() && entries[h.Name] == 0 {
+			next = append(next, h.Name)
+		}
+		if h.usesBudget() && h.Slot && entries[h.Name] < 2 {
 			next = append(next, h.Name)
 		}
 	}

@@ -105,7 +105,7 @@ func (l *Look) applyAnswer(a Answer) {
 		h.Counts, h.Slot = true, true
 		h.markWritten(Changed, a.Forth, l.Driven)
 	case h.Phase == Placed && (a.Left != "" || a.Verb == CallOff):
-		h.Phase, h.Counts, h.Slot, h.Inherited, h.Carried = Waiting, false, false, h.Carried, false
+		h.Phase, h.Counts, h.Slot, h.Inherited, h.Carried = Waiting, false, h.Slot && h.Carried, h.Carried, false
 	case h.Phase == Recalled && a.Refused:
 		h.Phase, h.Left = Stuck, a.Left
 	case h.Phase == Recalled && (a.Back != 0 || a.Verb == Undo):

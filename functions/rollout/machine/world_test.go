@@ -61,7 +61,7 @@ func newWorld(n int, p Plan) *world {
 func (w *world) inherit(i int) {
 	w.setCondition(i, Off)
 	w.hosts[i].inherited, w.hosts[i].stopped = true, true
-	Inherit(w.hives, []string{w.hives[i].Name})
+	Inherit(w.hives, []string{w.hives[i].Name, w.hives[i].Name})
 }
 
 func (w *world) clone() *world {
