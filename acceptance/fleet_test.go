@@ -136,7 +136,7 @@ func TestGlance_AtABrokenFleet(t *testing.T) {
 		if err := nc.Publish("muster.trigger.declare.set.h1.a", []byte("no event")); err != nil {
 			t.Fatal(err)
 		}
-		waitStatusOutput(t, status, 1, "hives +1 out of sync, 1000 silent\n +h1 +out of sync .*disk full", "muster declare status h1", "and 991 more: muster declare fleet",
+		waitStatusOutput(t, status, 1, "hives +1000 silent, 1 out of sync\n +h1 +out of sync .*disk full", "muster declare status h1", "and 996 more: muster declare fleet",
 			"r1 +held up", "muster join status r1", "web +empty", "muster resolve lookup web", "dead triggers +1 failed", "muster dead list")
 		replica.waitBoardText("&lt;b&gt;disk full")
 

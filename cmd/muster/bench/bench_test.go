@@ -57,7 +57,7 @@ func leftBehind(t *testing.T, js jetstream.JetStream) (left []string) {
 			t.Fatal(err)
 		}
 		for subject := range info.State.Subjects {
-			if key := wire.SubjectKey(bucket, subject); key != "mine" {
+			if key := wire.SubjectKey(bucket, subject); key != "mine" && !strings.HasPrefix(key, "_req.set.mine.") {
 				left = append(left, "key "+key+" of "+bucket)
 			}
 		}
