@@ -67,6 +67,7 @@ func TestApps_Restore(t *testing.T) {
 		t.Fatal(err)
 	}
 	waitApp(t, c.nc, "web", func(s *wire.AppStatus) bool { return s.State == wire.AppHealthy && s.Hives == 1 })
+	c.startHive("h3", "--token", c.asAdmin("user", "add", "hive:h3"))
 	setLabel(t, c.nc, "h3", "role", "web") // once h3 is declared, a pass has seen the removal
 	retry(t, "view h3", func(ctx context.Context) (*wire.Declaration, error) { return client.Declare(c.nc).View(ctx, "h3") })
 	c.refused(3, "", "declare", "view", "h2", "--context", c.operator)

@@ -11,6 +11,8 @@ const (
 	App = "app"
 	// BucketApps stores each app under its name.
 	BucketApps = "muster_apps"
+	// KeyAppsRestore is the key in [BucketApps] that holds the latest restore, as a [Restored] with its ID.
+	KeyAppsRestore = "_restore"
 
 	// HeaderApp is like [HeaderRollout], for a request that the app function sends.
 	HeaderApp = "Muster-App"

@@ -11,9 +11,12 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
+
+	"github.com/go-json-experiment/json"
 
 	"muster/functions/app/internal/machine"
 	"muster/functions/internal/references"
@@ -172,7 +175,7 @@ func (f *function) plan(ctx context.Context, r *runtime.Request[wire.AppApply]) 
 	if err := fleet.sync(ctx); err != nil {
 		return nil, err
 	}
-	return machine.Plan(stored.Doc, after, fleet.observe(name, after.Select, nil, f.now())), nil
+	return machine.Plan(stored.Doc, after, fleet.observe(name, after.Select, nil, f.catalog.latestRestore(), f.now())), nil
 }
 
 // pin adds the newest version to config's references to secrets, and fails if one does not exist.
@@ -264,8 +267,15 @@ func (f *function) remove(ctx context.Context, r *runtime.Request[wire.AppRemove
 	})
 }
 
-// pauseAll pauses every readable app after a restore.
+// pauseAll pauses every readable app after a restore, and records the restore for later apps.
 func (f *function) pauseAll(ctx context.Context, restore string) error {
+	mark, err := json.Marshal(wire.Restored{ID: restore})
+	if err == nil {
+		_, err = f.bucket.Write(ctx, []store.Entry{{Key: wire.KeyAppsRestore, Value: mark, Unconditional: true}})
+	}
+	if err != nil {
+		return fmt.Errorf("record the restore: %w", err)
+	}
 	if err := f.catalog.Sync(ctx); err != nil {
 		return err
 	}

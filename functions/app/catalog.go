@@ -5,6 +5,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
+
+	"github.com/go-json-experiment/json"
 
 	"muster/functions/app/internal/machine"
 	"muster/runtime/index"
@@ -17,6 +20,13 @@ type catalog struct {
 	*index.Index
 	mu     sync.Mutex
 	byName map[string]entry
+	latest restore
+}
+
+// restore is the latest restore from a backup. It is the zero value if there was none.
+type restore struct {
+	id string
+	at time.Time
 }
 
 // entry is one revision of an app. It is shared, and must not be modified.
@@ -31,6 +41,9 @@ func newCatalog(bucket store.Log) *catalog {
 	c.Index = index.New(bucket, func(r wire.Revision) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		if mark := (wire.Restored{}); r.Key == wire.KeyAppsRestore && json.Unmarshal(r.Value, &mark) == nil {
+			c.latest = restore{mark.ID, r.Time}
+		}
 		if delete(c.byName, r.Key); !r.Absent() && wire.ValidName(r.Key) {
 			app, _ := machine.Decode(r.Value) // status reports the error
 			c.byName[r.Key] = entry{r.Key, r.Revision, app}
@@ -51,4 +64,10 @@ func (c *catalog) isCurrent(e entry) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.byName[e.name].revision == e.revision
+}
+
+func (c *catalog) latestRestore() restore {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.latest
 }

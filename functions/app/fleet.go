@@ -41,7 +41,6 @@ type hive struct {
 
 	revision   uint64 // of the declaration; 0 if there is none
 	unreadable bool
-	restore    string // see [wire.Restored]
 	agents     []declaredAgent
 	// If the hive was removed, labels up to this revision are left over from before. See
 	// [wire.HeaderCELabels].
@@ -141,20 +140,16 @@ func (f *fleet) updater(set func(*hive, wire.Revision)) func(wire.Revision) {
 
 func (f *fleet) setDeclaration(h *hive, r wire.Revision) {
 	before := h.agents
-	h.revision, h.unreadable, h.agents, h.removedLabels, h.restore = 0, false, nil, 0, ""
+	h.revision, h.unreadable, h.agents, h.removedLabels = 0, false, nil, 0
 	if r.Absent() {
 		h.removedLabels, _ = strconv.ParseUint(r.First(wire.HeaderCELabels), 10, 64)
 		return
 	}
 	var record *struct {
-		Agents   map[string]jsontext.Value `json:"agents"`
-		Restored jsontext.Value            `json:"restored"`
+		Agents map[string]jsontext.Value `json:"agents"`
 	}
 	if h.revision, h.unreadable = r.Revision, json.Unmarshal(r.Value, &record) != nil || record == nil; h.unreadable {
 		return
-	}
-	if mark := (wire.Restored{}); record.Restored != nil && json.Unmarshal(record.Restored, &mark) == nil {
-		h.restore = mark.ID
 	}
 	for name, raw := range record.Agents {
 		var a struct {
@@ -222,14 +217,15 @@ func shorten(text string) string {
 	return strings.ToValidUTF8(text[:maxErrorLen], "") + "…"
 }
 
-// observe returns the hives that the selector matches or that have the app's agent.
-func (f *fleet) observe(app string, selector machine.Selector, rollouts map[string]wire.RolloutStatus, now time.Time) machine.Observation {
+// observe returns the hives that the selector matches or that have the app's agent. A hive counts as
+// silent until it has reported since the latest restore.
+func (f *fleet) observe(app string, selector machine.Selector, rollouts map[string]wire.RolloutStatus, latest restore, now time.Time) machine.Observation {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.sorted == nil {
 		f.sorted = slices.SortedFunc(maps.Values(f.hives), func(a, b *hive) int { return strings.Compare(a.name, b.name) })
 	}
-	o := machine.Observation{Name: app, Rollouts: rollouts, Now: now}
+	o := machine.Observation{Name: app, Rollouts: rollouts, LatestRestore: latest.id, Now: now}
 	for _, h := range f.sorted {
 		labels := h.labels
 		if h.labelsRevision <= h.removedLabels {
@@ -239,7 +235,7 @@ func (f *fleet) observe(app string, selector machine.Selector, rollouts map[stri
 		if at < 0 && !h.unreadable && !selector.Matches(labels) {
 			continue
 		}
-		observed := machine.Hive{Name: h.name, Labels: labels, Revision: h.revision, RestoredBy: h.restore, Unreadable: h.unreadable}
+		observed := machine.Hive{Name: h.name, Labels: labels, Revision: h.revision, Unreadable: h.unreadable}
 		agent := declaredAgent{name: app}
 		if at >= 0 {
 			agent = h.agents[at]
@@ -247,7 +243,9 @@ func (f *fleet) observe(app string, selector machine.Selector, rollouts map[stri
 			observed.DeclaredFor = now.Sub(agent.since)
 		}
 		if h.report != nil {
-			h.report.describe(&observed, agent, now)
+			if h.report.describe(&observed, agent, now); !h.report.storedAt.After(latest.at) {
+				observed.Sync = insync.Silent
+			}
 		}
 		o.Hives = append(o.Hives, observed)
 	}

@@ -121,7 +121,7 @@ func (f *function) reconcile(ctx context.Context) (recheck time.Duration, err er
 		case rolloutErrs[i] != nil:
 			rechecks[i], err = errorPause, f.save(ctx, e, withProblem(e.app.Clone(), rolloutErrs[i]))
 		default:
-			rechecks[i], err = f.execute(ctx, e, machine.Decide(e.app, fleet.observe(e.name, e.app.Select, rollouts[i], now)))
+			rechecks[i], err = f.execute(ctx, e, machine.Decide(e.app, fleet.observe(e.name, e.app.Select, rollouts[i], f.catalog.latestRestore(), now)))
 		}
 		return err
 	})

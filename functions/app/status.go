@@ -29,7 +29,7 @@ func (f *function) status(ctx context.Context, r *runtime.Request[struct{}]) (an
 		return nil, machine.NotFound(name)
 	}
 	fleet := f.fleet()
-	if err := fleet.sync(ctx); err != nil {
+	if err := cmp.Or(fleet.sync(ctx), f.catalog.Sync(ctx)); err != nil {
 		return nil, err
 	}
 	return f.describe(ctx, fleet, name, stored.Doc), nil
@@ -40,7 +40,7 @@ func (f *function) describe(ctx context.Context, fleet *fleet, name string, a *m
 	if a.Run != nil {
 		rollouts, _ = f.readRollouts(ctx, []string{a.Run.Name}) // the reconcile loop records a failure as the app's problem
 	}
-	return machine.Status(a, fleet.observe(name, a.Select, rollouts, f.now()))
+	return machine.Status(a, fleet.observe(name, a.Select, rollouts, f.catalog.latestRestore(), f.now()))
 }
 
 func (f *function) list(ctx context.Context, r *runtime.Request[wire.Page]) (any, error) {

@@ -20,7 +20,9 @@ type Observation struct {
 	// Hives holds at least the hives that are selected or have the agent, sorted by name.
 	Hives    []Hive
 	Rollouts map[string]wire.RolloutStatus // those of [App.Rollouts] that exist
-	Now      time.Time
+	// LatestRestore is the ID of the latest restore from a backup, or "".
+	LatestRestore string
+	Now           time.Time
 }
 
 // Decision is the result of [Decide]. If Save or Delete is set, there are no requests.
@@ -94,7 +96,7 @@ func Decide(a *App, o Observation) Decision {
 		return Decision{Delete: true}
 	case len(d.Writes)+len(d.Rollouts) > 0 || p.Run != nil && (p.Run.CatchUp || p.Candidate.Failure == "" || p.Candidate.RollBack):
 		d.Recheck = recheckSoon
-	case waiting || p.Removed || p.Run != nil || p.Candidate.isLive() || p.isConverging() || len(p.Former)+len(p.Retired) > 0:
+	case waiting || slices.ContainsFunc(p.selected, p.mayRunUnseen) || p.Removed || p.Run != nil || p.Candidate.isLive() || p.isConverging() || len(p.Former)+len(p.Retired) > 0:
 		d.Recheck = recheckLater
 	}
 	return p.decision
@@ -103,9 +105,14 @@ func Decide(a *App, o Observation) Decision {
 // learnRestore gives the ID of the latest restore to an app that was created after it. The hives may
 // be holding the agents of an app of the same name that the backup lacks.
 func (p *pass) learnRestore() {
-	if i := slices.IndexFunc(p.selected, func(h *Hive) bool { return h.RestoredBy != "" }); i >= 0 && p.Restore == "" {
-		p.setRestore(p.selected[i].RestoredBy)
+	if p.Restore == "" && p.LatestRestore != "" {
+		p.setRestore(p.LatestRestore)
 	}
+}
+
+// mayRunUnseen reports whether the hive may be running the agent, although a restore has left it undeclared.
+func (p *pass) mayRunUnseen(h *Hive) bool {
+	return p.LatestRestore != "" && h.State == "" && h.Sync == insync.Silent
 }
 
 // trackCandidate records whether the candidate is healthy on a hive. A silent hive changes nothing.
@@ -201,7 +208,7 @@ func (p *pass) writeHives() (waiting bool) {
 	for _, h := range p.selected {
 		behind := p.Run == nil && !p.Candidate.isLive() && h.State != wire.Up && p.mustCatchUp(h)
 		switch {
-		case p.Removed:
+		case p.Removed, p.mayRunUnseen(h):
 		case h.mustAdopt():
 			write(h, wire.Agent{State: wire.Up, Config: adopted})
 		case p.Good == nil:

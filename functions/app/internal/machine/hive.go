@@ -54,7 +54,6 @@ type Hive struct {
 	Labels map[string]string
 
 	Revision    uint64        // of the declaration; 0 if the hive is not declared
-	RestoredBy  string        // the ID of the latest restore that has brought the declaration back, or ""
 	DeclaredFor time.Duration // time since the agent's entry last changed
 	Unreadable  bool          // the declaration, or the agent's entry, cannot be decoded
 	State       wire.State    // the agent's declared state; "" if it is not declared

@@ -204,7 +204,10 @@ func TestRestore_AdoptsAgentsThatTheBackupLacks(t *testing.T) {
 		}
 		s.label("h2", "web")
 		s.label("h3", "web")
+		s.hive("h3").silent = true
 		s.must(s.apply(definition("a", "web", "halt")))
+		s.expect("a a -", "degraded: h3 is silent: the hive has not reported since the restore")
+		s.hive("h3").silent = false
 		s.expect("a a a", "healthy")
 	}
 }

@@ -52,15 +52,19 @@ func (p *pass) beginRun() {
 	case c != nil && c.Withdrawn:
 		p.Candidate = nil
 	case c.isLive():
-		undeclared := p.Now.Sub(p.ChangedAt) < declareWait && slices.ContainsFunc(p.selected, func(h *Hive) bool {
-			return h.mustAdopt() || p.Good == nil && h.isOpen() && h.State == ""
-		})
-		if !undeclared && p.targets(false) != nil {
+		if !p.awaitsEntries() && p.targets(false) != nil {
 			p.nameRun(false)
 		}
 	case (c == nil || c.RolledBack) && p.isCatchUpDue():
 		p.nameRun(true)
 	}
+}
+
+// awaitsEntries reports whether the candidate's rollout should wait for hives to get the agent's entry.
+func (p *pass) awaitsEntries() bool {
+	return p.Now.Sub(p.ChangedAt) < declareWait && slices.ContainsFunc(p.selected, func(h *Hive) bool {
+		return h.mustAdopt() || p.Good == nil && h.isOpen() && h.State == ""
+	})
 }
 
 func (p *pass) nameRun(catchUp bool) {

@@ -98,6 +98,8 @@ func (p *pass) describeHive(h *Hive) (state, detail string) {
 		return wire.AppHiveUnsupported, describeMissing(wanted.missing(h))
 	case h.needsJoin() && p.good.missing(h) != nil: // it would start with the good version
 		return wire.AppHiveUnsupported, describeMissing(p.good.missing(h))
+	case p.mayRunUnseen(h):
+		return wire.AppHiveSilent, "the hive has not reported since the restore, and gets the app when it does"
 	case h.needsJoin() && p.Good == nil && !p.Candidate.isLive():
 		return wire.AppHivePending, "no version is good yet"
 	case h.needsJoin():
@@ -187,7 +189,7 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 		return wire.AppFailed, p.describeFailedCatchUp()
 	case len(p.selected) == 0:
 		return wire.AppWaiting, "no hive has the labels " + p.Select.String()
-	case c != nil && p.Run == nil && p.targets(false) == nil && counts[wire.AppHivePending] == 0:
+	case c != nil && p.Run == nil && p.targets(false) == nil && counts[wire.AppHivePending] == 0 && !p.awaitsEntries():
 		return wire.AppWaiting, "no selected hive can run the agent: " + summarize(hiveStates[:len(hiveStates)-1]...)
 	case c != nil || p.isCatchingUp():
 		return wire.AppUpdating, fmt.Sprintf("rolling out version %d", p.Wanted())

@@ -102,7 +102,7 @@ func (w *world) observe() Observation {
 			seen.Features = nil
 		}
 		if h.lost != "" {
-			seen.RestoredBy = restoreID
+			o.LatestRestore = restoreID
 		}
 		seen.Up = h.agent.State == wire.Up && !h.isBroken()
 		if h.silent {
