@@ -119,11 +119,31 @@ func (l *Look) classify() *hiveGroups {
 		}
 	}
 	slices.SortStableFunc(g.ahead[rankHolding], func(a, b int) int { return cmp.Compare(claim(b), claim(a)) })
+	if g.up == 0 && !l.isReverting() {
+		l.rotateDeadHives(g)
+	}
 	// An app brings its silent hives up to date when they return, within the budget.
 	if len(g.ahead[rankSilent]) > 0 && g.proven && l.Doubt == 0 && l.Plan.hasCatchUp() {
 		g.waiting, g.ahead[rankSilent] = g.waiting-len(g.ahead[rankSilent]), nil
 	}
 	return g
+}
+
+// rotateDeadHives puts the hives that need no slot first, beginning with the one that was written longest
+// ago. Otherwise one host with a fault of its own would be the canary of every attempt to end an outage.
+func (l *Look) rotateDeadHives(g *hiveGroups) {
+	var dead []int
+	for _, r := range []rank{rankHolding, rankUnhealthy} {
+		g.ahead[r] = slices.DeleteFunc(g.ahead[r], func(i int) bool {
+			isDead := l.Hives[i].queued() && l.Sights[i].Condition == Off && !l.needsSlot(i)
+			if isDead {
+				dead = append(dead, i)
+			}
+			return isDead
+		})
+	}
+	slices.SortStableFunc(dead, func(a, b int) int { return cmp.Compare(l.Sights[a].Revision, l.Sights[b].Revision) })
+	g.ahead[rankHolding] = append(dead, g.ahead[rankHolding]...)
 }
 
 func (l *Look) rankOf(i int, idle bool) rank {
@@ -166,7 +186,8 @@ func (l *Look) admit(g *hiveGroups, i int) bool {
 	switch {
 	case needsSlot && g.free <= 0:
 		return false
-	case l.Automatic && othersUp == 0 && s.Condition != Silent && s.downFor < briefOutage && !hasOldConfig:
+	// An automatic rollback tests the old version on one hive at a time, and never on the last instance.
+	case l.Automatic && (othersUp == 0 || !g.proven && len(g.unproven)+len(g.writing) > 0) && s.Condition != Silent && s.downFor < briefOutage && !hasOldConfig:
 		if g.spared = append(g.spared, i); needsSlot && l.Hives[i].Slot {
 			g.free-- // it keeps that slot
 		}

@@ -50,6 +50,9 @@ func (l *Look) rollForward(waited Millis) (waitingFor string) {
 	case len(g.unproven)+len(silent) == 0:
 		return l.fail("every hive was skipped")
 	case waited >= l.Plan.Deadline && len(g.unproven) > 0:
+		for _, i := range g.unproven {
+			l.Hives[i].Failed = true
+		}
 		return l.fail(fmt.Sprintf("no hive became healthy with the change within %s: %s", l.Plan.Deadline, l.listNames(g.unproven)))
 	case waited >= l.Plan.Deadline && l.Doubt == 0:
 		return l.fail(fmt.Sprintf("no hive was healthy with the change for %s, and only silent hives are left: %s", l.Plan.Deadline, l.listNames(silent)))
@@ -76,11 +79,7 @@ func (l *Look) describeFailed(failed []int) string {
 	if inherited != nil {
 		reason += "; an earlier rollout had left " + l.listNames(inherited) + " unhealthy"
 	}
-	// Such hives block every later rollout too.
-	switch {
-	case l.Plan.isOfApp() && (silent != nil || inherited != nil):
-		reason += "; if the fault is the host's, repair it or remove the app's label from it"
-	case silent != nil:
+	if silent != nil && !l.Plan.isOfApp() { // they would block every later rollout too
 		reason += "; to leave out silent hives, run muster rollout start under a new name with --exclude " + strings.Join(silent, ",")
 	}
 	return reason

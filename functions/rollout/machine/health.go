@@ -51,9 +51,10 @@ func (l *Look) updateHealth(i int, previousPass Millis) {
 	if !l.Tally.Seen && h.Phase == Waiting && s.interrupted && s.Condition == Off {
 		h.Inherited, h.Slot = true, true
 	}
-	h.Inherited, h.Carried = h.Inherited && h.Unwell, h.Carried && h.Unwell
+	// An operator takes a hive out of the budget by declaring its agent offline.
+	h.Inherited, h.Carried = h.Inherited && h.Unwell && !s.Idle, h.Carried && h.Unwell
 	servesAgain := s.applied && s.Condition != Silent && s.Follows >= h.Made
-	h.Slot = h.Slot && (h.writePending() || h.Unwell && (h.Counts || h.Inherited || !servesAgain))
+	h.Slot = h.Slot && (h.writePending() || h.Unwell && (h.Counts || h.Inherited || h.Made != 0 && !servesAgain))
 	switch {
 	// A hive that was healthy with the change and has broken since must not block the rollback.
 	case l.isReverting() && h.Phase == Changed:

@@ -15,7 +15,8 @@
 // for both, and invariants_test.go checks them in a model:
 //
 //  1. Budget. Stopping an instance that serves takes a slot of the failure budget, at least until
-//     that hive serves again. An automatic rollback does not stop the last instance that is up.
+//     that hive serves again. An automatic rollback does not stop the last instance that is up,
+//     nor a second one before the old version is healthy somewhere.
 //  2. No idle wait. A hive that needs no slot is changed as soon as the steps allow.
 //  3. Evidence. "Done" and "returned" need a hive that is healthy with the resulting declaration.
 //     A rollback also halts if a hive that holds a slot does not recover.

@@ -172,3 +172,13 @@ func TestInherit_TheSlotStaysWithTheHiveThatWasStopped(t *testing.T) {
 		}
 	}
 }
+
+func TestInherit_AHiveThatWasSetOfflineGivesItsSlotBack(t *testing.T) {
+	p, _ := parse(``)
+	l := Look{Record: Begin("id", p, 2, 0), Hives: []Hive{{Name: "h1"}, {Name: "h2"}}}
+	Inherit(l.Hives, []string{"h1", "h1"})
+	l.Sights = []Sight{{Condition: Silent, Idle: true}, {Condition: InSync, For: forever}}
+	if l.Advance(nil); l.Hives[0].Phase != Waiting || l.Hives[1].Phase != Placed {
+		t.Errorf("%+v", l.Hives)
+	}
+}

@@ -25,10 +25,10 @@ func (l *Look) rollBack(waited Millis) (waitingFor string) {
 	case len(g.failed) > 0:
 		cause = fmt.Sprintf("%s did not recover within %s", l.listNames(g.failed), l.Plan.Deadline) + l.describeFirst(g.failed)
 	case len(g.spared) > 0 && (waited >= l.Plan.Deadline || len(g.unproven) == 0 && !l.Hives[g.spared[0]].Unwell):
-		cause = "no instance would be left serving, and the previous version serves nowhere"
+		cause = "the previous version serves nowhere, so no further instance is stopped for it"
 	case len(g.spared) > 0:
 		l.Lonely = waited
-		return "the previous version to serve somewhere, before the last instance is stopped on " + l.listNames(g.spared)
+		return "the previous version to serve somewhere, before it replaces the instance on " + l.listNames(g.spared)
 	case g.proven || l.Doubt > 0 || len(ahead) > len(g.ahead[rankSilent]):
 		return "current reports and declarations of " + l.listNames(slices.Concat(ahead, g.unproven))
 	case waited < l.Plan.Deadline:

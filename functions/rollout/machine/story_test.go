@@ -98,6 +98,7 @@ func (s simulation) show() string {
 //
 //	start 5 {"max_off":2}  start a rollout over 5 hives; healthy_for defaults to 2s, deadline to 10s
 //	inherited h2           an earlier rollout left this hive unhealthy
+//	rewritten h2           its declaration is newer than the others
 //	old-replica            a replica that knows no slots saves the rollout
 //	no-since               reports omit the time of the last state change
 //	breaks h1 h2           give these hives a behavior
@@ -155,6 +156,9 @@ func (s *simulation) play(t *testing.T, line string) (hasResult bool) {
 	case words[0] == "inherited":
 		n, _ := strconv.Atoi(words[1][1:])
 		s.inherit(n - 1)
+	case words[0] == "rewritten":
+		n, _ := strconv.Atoi(words[1][1:])
+		s.hosts[n-1].revision++
 	case line == "old-replica":
 		s.HasSlots = false
 		for i := range s.hives {
