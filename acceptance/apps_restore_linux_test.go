@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -94,5 +95,18 @@ func TestApps_RestoreOfABackupWithoutTheApp(t *testing.T) {
 	waitApp(t, c.nc, "web", appIs(wire.AppHealthy, 1, 2))
 	if after := pids(); after != before {
 		t.Errorf("the pids were %v, and are %v", before, after)
+	}
+}
+
+// Restarting the app would take its hives back to the backup's version.
+func TestApps_RestoreIsNoTimeToRestart(t *testing.T) {
+	t.Parallel()
+	c := startAppCluster(t)
+	setSecret(t, c.nc, "db", "hunter22")
+	applyApp(t, c.nc, "web", webApp(`{"command":["sleep","600"],"env":{"DB":{"secret":"db"}}}`))
+	c.asAdmin("backup", c.path("backup"))
+	c.restoreBackup()
+	if out := c.asOperator("secret", "set", "db", "-f", c.writeFile("value", "hunter23")); !strings.Contains(out, "apply your newest files") || strings.Contains(out, "app restart") {
+		t.Errorf("secret set printed: %s", out)
 	}
 }

@@ -3,6 +3,7 @@ package secret
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -58,10 +59,11 @@ func (f *function) outdated(name string, secret *record, syncErr error) (_ *wire
 	}
 	users := &wire.SecretUsers{Apps: apps[:min(len(apps), maxUsersListed)], More: max(0, total-maxUsersListed)}
 	users.Agents = agents[:min(len(agents), maxUsersListed-len(users.Apps))]
-	return users, describe(users)
+	return users, describe(users, slices.ContainsFunc(apps, f.users.IsPaused))
 }
 
-func describe(users *wire.SecretUsers) string {
+// describe returns the warning about users. restored means that one of them is a paused app.
+func describe(users *wire.SecretUsers, restored bool) string {
 	var names, commands []string
 	for _, app := range users.Apps {
 		names = append(names, "app "+app)
@@ -69,6 +71,9 @@ func describe(users *wire.SecretUsers) string {
 	text := "an older version is in use by " + strings.Join(append(names, users.Agents...), ", ")
 	if users.More > 0 {
 		text += fmt.Sprintf(" and %d more", users.More)
+	}
+	if restored {
+		return text + "; after a restore, set all secrets that have changed, and then apply your newest files"
 	}
 	if len(users.Apps) == 1 {
 		commands = append(commands, "muster app restart "+users.Apps[0])

@@ -88,6 +88,7 @@ type appRecord struct {
 	Previous  appVersion   `json:"previous"`
 	Earlier   []appVersion `json:"earlier"` // further targets for a rollback
 	Removed   bool         `json:"removed"`
+	Paused    bool         `json:"paused"`
 }
 
 type appVersion struct {

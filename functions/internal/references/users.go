@@ -19,9 +19,10 @@ import (
 type Users struct {
 	indexes []*index.Index
 
-	mu    sync.Mutex
-	apps  map[string][]string    // the secrets' keys of each app that exists
-	hives map[string][]agentUser // the agents that are declared up with secrets
+	mu     sync.Mutex
+	apps   map[string][]string    // the secrets' keys of each app that exists
+	paused map[string]bool        // the apps that are paused after a restore
+	hives  map[string][]agentUser // the agents that are declared up with secrets
 }
 
 type agentUser struct {
@@ -32,7 +33,7 @@ type agentUser struct {
 
 // NewUsers returns a Users that reads nothing before its first use.
 func NewUsers(apps, declarations store.Log) *Users {
-	u := &Users{apps: map[string][]string{}, hives: map[string][]agentUser{}}
+	u := &Users{apps: map[string][]string{}, paused: map[string]bool{}, hives: map[string][]agentUser{}}
 	u.indexes = []*index.Index{index.New(apps, u.setApp), index.New(declarations, u.setDeclaration)}
 	return u
 }
@@ -87,6 +88,16 @@ func (u *Users) setApp(r wire.Revision) {
 	if u.apps[r.Key] = keys; !exists {
 		delete(u.apps, r.Key)
 	}
+	if u.paused[r.Key] = true; !exists || !app.Paused {
+		delete(u.paused, r.Key)
+	}
+}
+
+// IsPaused reports whether an app is paused after a restore. Restarting it would ship the backup's version.
+func (u *Users) IsPaused(app string) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.paused[app]
 }
 
 func (u *Users) setDeclaration(r wire.Revision) {
