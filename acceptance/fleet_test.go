@@ -149,7 +149,7 @@ func TestGlance_AtABrokenFleet(t *testing.T) {
 				return len(all) > 0 && json.Unmarshal([]byte(all[len(all)-1]), &p) == nil && ok(p)
 			})
 		}
-		sees("--watch has the hives first", func(p glance.Picture) bool { return p.Sections[0].Trouble() == "1 out of sync, 1000 silent" })
+		sees("--watch has the hives first", func(p glance.Picture) bool { return p.Sections[0].Trouble() == "1000 silent, 1 out of sync" })
 		s.Stop()
 		sees("--watch is blind, and keeps what it saw", func(p glance.Picture) bool {
 			return p.Blind != nil && p.Grade == glance.Unknown && len(p.Sections[0].Findings) > 0

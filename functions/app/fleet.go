@@ -80,7 +80,7 @@ type reportedAgent struct {
 	stateAge          time.Duration // at the time of the report
 	starting, held    bool
 	restarts, crashes int
-	lastExit          string
+	lastExit, notice  string
 }
 
 func newFleet(bus *runtime.Bus) *fleet {
@@ -198,7 +198,7 @@ func setReport(h *hive, r wire.Revision) {
 		agent := reportedAgent{name: name, stateAge: math.MaxInt64, starting: a.Starting, held: a.Held}
 		agent.Reported = insync.Reported{State: a.State, ConfigHash: a.ConfigHash, Error: shorten(a.Error)}
 		if a.Observed != nil {
-			agent.restarts, agent.crashes, agent.lastExit = a.Restarts, a.Crashes, shorten(a.LastExit)
+			agent.restarts, agent.crashes, agent.lastExit, agent.notice = a.Restarts, a.Crashes, shorten(a.LastExit), shorten(a.Notice)
 			if a.Since != nil {
 				agent.stateAge = decoded.ReportedAt.Sub(*a.Since)
 			}
@@ -262,6 +262,6 @@ func (r *report) describe(h *machine.Hive, agent declaredAgent, now time.Time) {
 	h.HasReport, h.Features = true, r.features
 	h.WasActive = got.State != "" && got.State != wire.Offline && got.State != wire.Destroyed
 	h.Up, h.Starting, h.Held = got.State == wire.Up, got.starting, got.held
-	h.Restarts, h.Crashes, h.LastExit = got.restarts, got.crashes, got.lastExit
+	h.Restarts, h.Crashes, h.LastExit, h.Notice = got.restarts, got.crashes, got.lastExit, got.notice
 	h.Sync, h.InSyncFor, h.Error = state.Agent(agent.Declared, got.Reported), got.stateAge, cmp.Or(got.Error, r.problem)
 }

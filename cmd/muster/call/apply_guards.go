@@ -56,6 +56,11 @@ func (a *application) guard(ctx context.Context, warnings io.Writer, set manifes
 			fmt.Fprintf(warnings, "muster: warning: app %s: %s, without a rollout\n", screen.Safe(s.App), effect)
 		}
 	}
+	for _, p := range a.apps {
+		if p.wouldChange && p.From != nil && p.From.Owner != "" && a.Owner == nil {
+			fmt.Fprintf(warnings, "muster: warning: app %s belongs to the owner %s; with --owner, apply refuses to change the apps of others\n", screen.Safe(p.App), screen.Safe(p.From.Owner))
+		}
+	}
 	for _, text := range sharedServices(a.apps, stored) {
 		fmt.Fprintln(warnings, "muster: warning:", screen.Safe(text))
 	}

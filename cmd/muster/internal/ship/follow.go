@@ -97,7 +97,7 @@ func (f *Follower) outcome(s wire.AppStatus) (settled bool, err error) {
 		return false, nil
 	case s.Removed:
 		return fail("it is being removed")
-	case f.Version != 0 && s.Version > f.Version && !isWithdrawing:
+	case f.Version != 0 && s.Version > f.Version && !isWithdrawing && (s.State != wire.AppFailed || s.Good != f.Version):
 		return fail("version %d has superseded version %d", s.Version, f.Version)
 	case f.Version != 0 && s.Version < f.Version:
 		return fail("version %d was withdrawn", f.Version)

@@ -91,13 +91,15 @@ type Version struct {
 // Candidate is a version that is not good.
 type Candidate struct {
 	Version
-	Restores   int                `json:"restores,omitzero"` // the version whose config it has, if a rollback has created it
-	Serves     bool               `json:"serves,omitzero"`   // it is healthy on a hive, so its secrets are in service
-	Failure    string             `json:"failure,omitzero"`  // why it has failed; "" while it may still become good
-	Failures   []wire.RolloutHive `json:"failures,omitempty"`
-	RollBack   bool               `json:"roll_back,omitzero"`   // its rollout must be rolled back
-	RolledBack bool               `json:"rolled_back,omitzero"` // and that has ended
-	Withdrawn  bool               `json:"withdrawn,omitzero"`   // it is forgotten once it is rolled back
+	Restores int                `json:"restores,omitzero"` // the version whose config it has, if a rollback has created it
+	Serves   bool               `json:"serves,omitzero"`   // it is healthy on a hive, so its secrets are in service
+	Failure  string             `json:"failure,omitzero"`  // why it has failed; "" while it may still become good
+	Failures []wire.RolloutHive `json:"failures,omitempty"`
+	RollBack bool               `json:"roll_back,omitzero"` // its rollout must be rolled back
+	// RollbackFailed means that a rollback has halted, so the good version may no longer work.
+	RollbackFailed bool `json:"rollback_failed,omitzero"`
+	RolledBack     bool `json:"rolled_back,omitzero"` // and that has ended
+	Withdrawn      bool `json:"withdrawn,omitzero"`   // it is forgotten once it is rolled back
 }
 
 // isLive reports whether c exists and may still become good.

@@ -128,7 +128,7 @@ func (p *pass) followCatchUp(status wire.RolloutStatus) {
 	}
 	switch {
 	case status.State == wire.RolloutHalted, status.State == wire.RolloutReturned && status.Message != "":
-		p.CatchUpFailure, p.CatchUpFailures = cmp.Or(status.Message, "its rollout has halted"), status.Worst[:min(len(status.Worst), maxFailures)]
+		p.CatchUpFailure, p.CatchUpFailures = cmp.Or(status.Message, "its rollout has halted"), failuresOf(status)
 	case status.State != wire.RolloutDone: // an operator has cancelled it or rolled it back
 		if p.endConverging(); slices.ContainsFunc(p.selected, p.mustCatchUp) { // restored hives would get another at once
 			p.CatchUpFailure = "its rollout was ended by hand"

@@ -69,7 +69,7 @@ type Hive struct {
 	Up                bool // that report shows it up, with any config
 	Starting, Held    bool // see [wire.ReportAgent]
 	Restarts, Crashes int  // see [wire.Observed]
-	LastExit          string
+	LastExit, Notice  string
 }
 
 // serves reports whether a recent report shows the agent up.

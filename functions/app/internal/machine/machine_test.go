@@ -76,7 +76,7 @@ func TestFirstVersion(t *testing.T) {
 func TestFailedVersion(t *testing.T) {
 	s := running(t, "web", "web", "db")
 	s.must(s.apply(definition("broken", "web", "halt")))
-	s.expect("broken a -", "failed: apply a fix")
+	s.expect("broken a -", "failed: Apply a fix, or run muster app rollback web")
 	s.label("h3", "web")
 	s.expect("broken a a", "failed")
 	s.must(s.rollBack())

@@ -104,12 +104,25 @@ func TestRollback_ThatHaltsIsNotCalledRolledBack(t *testing.T) {
 			s := shipped(t, "a")
 			s.secret, s.hive("h3").rejects = "s2", "a"
 			s.must(s.restart())
-			s.expect("a/s2 a/s2 a/s1", "failed: h3 failed; the rollback halted; apply a fix, or run muster app rollback web. If a secret")
+			s.expect("a/s2 a/s2 a/s1", "failed: h3 failed; the rollback halted. If version 1's secrets are revoked, run muster app restart web; "+
+				"otherwise apply a fix. If the fault is h3's own, first repair it, or take it out: muster declare set h3 web --state offline")
 			s.hive("h3").rejects = "s1"
 			s.must(repair(s))
 			s.expect("a/s2 a/s2 a/s2", "healthy")
 		})
 	}
+}
+
+// The restart has failed on the first hive, so its secret was never in service.
+func TestRollback_ThatFailedLetsApplyTakeTheNewestSecrets(t *testing.T) {
+	s := shipped(t, "a")
+	s.secret, s.hive("h1").rejects = "s2", "a"
+	s.must(s.restart())
+	s.settle()
+	s.app.Candidate.RollbackFailed, s.app.Candidate.RollBack, s.app.Candidate.RolledBack = true, false, false // the model's rollbacks of one hive never halt
+	s.hive("h1").rejects = "s1"
+	s.must(s.apply(withSecret("a", "rollback")))
+	s.expect("a/s2 a/s2 a/s2", "healthy")
 }
 
 func TestRollback_ToAVersionThatServesNowhere(t *testing.T) {
@@ -216,6 +229,7 @@ func TestStatus_OfAHiveThatIsNotServingSteadily(t *testing.T) {
 	s := running(t, "web", "web")
 	for want, edit := range map[string]func(*Hive){
 		"degraded: h1 is unhealthy: crashed 3 times in 10 minutes: exit status 2": func(h *Hive) { h.Crashes, h.LastExit = 3, "exit status 2" },
+		"healthy: on h1: killed":             func(h *Hive) { h.Notice = "killed" },
 		"healthy: ":                          func(h *Hive) { h.Crashes = 2 },
 		"updating: h1 is pending: refused":   func(h *Hive) { h.Sync, h.Error, h.Starting = insync.AgentError, "refused", true },
 		"degraded: h1 is unhealthy: refused": func(h *Hive) { h.Sync, h.Error = insync.AgentError, "refused" },

@@ -101,8 +101,8 @@ func startOf(p wire.AppRollout) wire.RolloutStart {
 // Apply creates or changes the app. def must have passed [Check], and pinned is its config with the
 // newest versions of secrets. id is used if the app does not exist.
 //
-// An equal definition changes nothing, even if a secret has a newer version, except after a restore:
-// the backup's secrets may have been revoked. The config of a failed version is tried again, and that
+// An equal definition changes nothing, even if a secret has a newer version, except after a restore
+// or a failed rollback: the stored secrets may have been revoked. The config of a failed version is tried again, and that
 // of the good version withdraws any newer one.
 func (a *App) Apply(def wire.AppApply, pinned wire.Config, id string, c Caller) error {
 	a.ID = cmp.Or(a.ID, id)
@@ -111,7 +111,7 @@ func (a *App) Apply(def wire.AppApply, pinned wire.Config, id string, c Caller) 
 		a.record(c.Now, c.By, "removal cancelled")
 	}
 	requested := def.Config
-	if a.Paused {
+	if a.Paused || a.Candidate != nil && a.Candidate.RollbackFailed && !a.Candidate.RollBack {
 		requested = pinned
 	}
 	a.resume(c)

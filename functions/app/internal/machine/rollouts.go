@@ -186,6 +186,7 @@ func (p *pass) followCandidate(status wire.RolloutStatus) {
 			p.record(p.Now, "", "rollout of version %d resumed", c.Number)
 		}
 	case wire.RolloutHalted, wire.RolloutCancelled, wire.RolloutSuperseded:
+		c.RollbackFailed = c.RollbackFailed || status.RollbackFailure != ""
 		if p.fail(status); p.Run.Returning { // the rollback has halted, or an operator has cancelled it
 			c.RollBack, c.Withdrawn, p.Run.Returning = false, false, false
 			c.Failure = cmp.Or(c.Failure, causeOf(status), "it was withdrawn")
@@ -197,6 +198,12 @@ func (p *pass) followCandidate(status wire.RolloutStatus) {
 	if p.Run != nil && c.RollBack {
 		p.request("return", p.Run.Name)
 	}
+}
+
+// failuresOf returns the hives that have failed a rollout. Its other hives with problems may never have
+// had its change, so they are listed only if none has failed.
+func failuresOf(status wire.RolloutStatus) []wire.RolloutHive {
+	return status.Worst[:min(len(status.Worst), cmp.Or(status.Failed, maxFailures), maxFailures)]
 }
 
 // causeOf returns a rollout's message without what it says about a halted rollback.
@@ -238,7 +245,7 @@ func (p *pass) finish(status wire.RolloutStatus) {
 // not set off.
 func (a *App) fail(status wire.RolloutStatus, now time.Time) {
 	if c := a.Candidate; c.Failure == "" && !c.Withdrawn {
-		c.Failure, c.Failures = cmp.Or(causeOf(status), "its rollout was rolled back by hand"), status.Worst[:min(len(status.Worst), maxFailures)]
+		c.Failure, c.Failures = cmp.Or(causeOf(status), "its rollout was rolled back by hand"), failuresOf(status)
 		a.Prune = false
 		a.record(now, "", "version %d failed: %s", c.Number, c.Failure)
 	}

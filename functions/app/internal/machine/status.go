@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"muster/internal/agentconfig"
 	"muster/internal/insync"
 	"muster/wire"
 )
@@ -119,7 +118,7 @@ func (p *pass) describeHive(h *Hive) (state, detail string) {
 	case (p.candidate.isOn(h) || p.good.isOn(h)) && h.InSyncFor < p.pace.HealthyFor: // an agent that keeps crashing is in sync at times
 		return wire.AppHivePending, "in sync for less than " + p.pace.HealthyFor.String()
 	case p.good.isOn(h), p.candidate.isOn(h) && !p.Candidate.RollBack:
-		return wire.AppHiveHealthy, ""
+		return wire.AppHiveHealthy, h.Notice
 	case p.mustCatchUp(h) || p.Candidate != nil && !p.Candidate.RolledBack:
 		return wire.AppHivePending, "has another version"
 	}
@@ -204,7 +203,11 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 	case counts[wire.AppHiveHealthy] == 0:
 		return wire.AppDegraded, "no hive runs the good version: " + summarize(wire.AppHiveDrifted, wire.AppHiveDestroyed)
 	}
-	return wire.AppHealthy, summarize(wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed)
+	message = summarize(wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed)
+	if i := slices.IndexFunc(p.selected, func(h *Hive) bool { return h.Notice != "" }); i >= 0 {
+		message = strings.TrimSuffix("on "+p.selected[i].Name+": "+p.selected[i].Notice+"; "+message, "; ")
+	}
+	return wire.AppHealthy, message
 }
 
 func (c *Candidate) describe() string {
@@ -219,13 +222,7 @@ func (c *Candidate) describe() string {
 func (p *pass) describeFailure(rollout wire.RolloutStatus) string {
 	c := p.Candidate
 	text := fmt.Sprintf("version %d failed: %s", c.Number, c.Failure)
-	advice := "; apply a fix"
-	if !c.RollBack {
-		advice += ", or run muster app rollback " + p.Name
-	}
-	if p.Good != nil && slices.ContainsFunc(agentconfig.References(p.Good.Config), func(r agentconfig.Reference) bool { return r.Secret.Name != "" }) {
-		advice += ". If a secret of the good version is revoked: muster app restart " + p.Name
-	}
+	advice := p.advise()
 	switch gap := p.rollbackGap(); {
 	case c.Withdrawn:
 		return fmt.Sprintf("version %d was withdrawn", c.Number)
@@ -234,11 +231,35 @@ func (p *pass) describeFailure(rollout wire.RolloutStatus) string {
 	case !c.RolledBack || p.isCatchingUp():
 		return text
 	case gap != "":
-		return text + "; the rollback has failed: " + strings.TrimPrefix(p.CatchUpFailure+"; ", "; ") + gap + advice
+		return text + "; the rollback has failed: " + gap + advice
 	case p.Good != nil:
-		return text + fmt.Sprintf("; rolled back to version %d", p.Good.Number)
+		return text + fmt.Sprintf("; rolled back to version %d", p.Good.Number) + p.adviseOnHost()
 	}
 	return text + "; rolled back, and no version was good before"
+}
+
+// advise returns the way out of a failure that no rollback has ended, as a suffix for a message.
+func (p *pass) advise() string {
+	c, advice := p.Candidate, ". Apply a fix"
+	switch {
+	case p.Good != nil && (c.RollbackFailed || c.RolledBack) && secretsDiffer(p.Good.Config, c.Config):
+		advice = fmt.Sprintf(". If version %d's secrets are revoked, run muster app restart %s; otherwise apply a fix", p.Good.Number, p.Name)
+	case !c.RollBack && !c.RollbackFailed, !c.RollBack && !slices.ContainsFunc(p.selected, (*Hive).isFailing):
+		advice += ", or run muster app rollback " + p.Name
+	}
+	return advice + p.adviseOnHost()
+}
+
+// adviseOnHost says how to go on without the hive on which the candidate has failed, if that hive is
+// still broken while another serves. It would hold the failure budget of every later version.
+func (p *pass) adviseOnHost() string {
+	c := p.Candidate
+	i := slices.IndexFunc(p.selected, func(h *Hive) bool { return len(c.Failures) > 0 && h.Name == c.Failures[0].Hive && h.State == wire.Up })
+	if i < 0 || p.selected[i].serves() || !slices.ContainsFunc(p.selected, (*Hive).serves) ||
+		p.selected[i].Sync != insync.Silent && !c.Serves && !p.runsGood(p.selected[i]) {
+		return ""
+	}
+	return fmt.Sprintf(". If the fault is %s's own, first repair it, or take it out: muster declare set %[1]s %s --state offline", p.selected[i].Name, p.Name)
 }
 
 // rollbackGap returns why the app cannot be called rolled back, or "". The good version must serve on a

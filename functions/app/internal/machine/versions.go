@@ -45,6 +45,15 @@ func (a *App) older() []Version {
 // sameConfig reports whether two versions differ only in their secrets' values, or by a restart.
 func sameConfig(a, b *Version) bool { return fingerprint(a.Config) == fingerprint(b.Config) }
 
+// secretsDiffer reports whether two configs have different versions of a secret that both use.
+func secretsDiffer(a, b wire.Config) bool {
+	return slices.ContainsFunc(agentconfig.References(a), func(x agentconfig.Reference) bool {
+		return slices.ContainsFunc(agentconfig.References(b), func(y agentconfig.Reference) bool {
+			return x.Secret.Name == y.Secret.Name && x.Secret.Version != y.Secret.Version
+		})
+	})
+}
+
 // isRollingBack reports whether a rollback that a user has requested is under way, or has only just ended.
 func (a *App) isRollingBack(c Caller) bool {
 	switch v := a.Candidate; {
