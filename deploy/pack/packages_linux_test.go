@@ -211,7 +211,7 @@ func smokeTest(t *testing.T, dir string, enter []string, program string, native 
 			script += `"$@"` + lines.Text() + " || true\n"
 		}
 	}
-	wanted := []string{`"wanted_revision_seen":1`, `{"bootstore_generation":1}`, `"name":"w1"`}
+	wanted := []string{`"wanted_revision_seen":2`, `{"bootstore_generation":1}`, `"name":"w1"`}
 	if native {
 		wanted = append(wanted, `"reported":"up"`)
 	}

@@ -229,11 +229,9 @@ func (l *Look) selectHive(i int, proven bool) {
 	h.Slot = h.Slot || l.needsSlot(i)
 	h.Counts = h.Counts || h.Inherited || h.Slot && (!proven || !h.Unwell || s.otherConfig)
 	h.Carried, h.Inherited = h.Carried || h.Inherited, false
-	switch h.Phase {
-	case Waiting:
+	if h.Phase == Waiting {
 		h.Phase, h.Diverged = Placed, s.otherConfig
-	case Changed:
+	} else if h.Phase == Changed {
 		h.Phase = Recalled
-	default:
 	}
 }
