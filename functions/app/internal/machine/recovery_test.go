@@ -135,6 +135,15 @@ func TestRollback_ToAVersionThatServesNowhere(t *testing.T) {
 	}
 }
 
+func TestRollback_IsNotCompleteWhileTheFailedHiveIsDown(t *testing.T) {
+	s := running(t, "web", "web")
+	s.must(s.apply(definition("broken", "web", "rollback")))
+	s.hive("h1").rejects = "a"
+	s.expect("a a", "failed: the rollback has failed: h1 has not recovered (exit status 1)")
+	s.hive("h1").rejects = ""
+	s.expect("a a", "failed: rolled back to version 1")
+}
+
 func TestRollback_SparesTheLastInstanceOfASupersededVersion(t *testing.T) {
 	s := running(t, "web")
 	s.must(s.apply(definition("b", "web", "rollback")))

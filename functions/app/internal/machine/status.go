@@ -263,8 +263,9 @@ func (p *pass) adviseOnHost() string {
 }
 
 // rollbackGap returns why the app cannot be called rolled back, or "". The good version must serve on a
-// hive, and no hive that reports may be left with a newer one.
+// hive, no hive that reports may be left with a newer one, and those that have failed must have recovered.
 func (p *pass) rollbackGap() string {
+	failures := slices.Concat(p.Candidate.Failures, p.CatchUpFailures)
 	for _, h := range p.selected {
 		if h.State == wire.Up && h.Sync != insync.Silent && !h.Edited && h.Version > p.Good.number() {
 			return fmt.Sprintf("%s still has version %d", h.Name, h.Version)
@@ -272,7 +273,15 @@ func (p *pass) rollbackGap() string {
 			return "what " + h.Name + " ran before is unknown"
 		}
 	}
-	if p.Good == nil || slices.ContainsFunc(p.selected, p.servesGood) {
+	if p.Good == nil {
+		return ""
+	}
+	if slices.ContainsFunc(p.selected, p.servesGood) {
+		for _, h := range p.selected {
+			if p.runsGood(h) && !h.serves() && slices.ContainsFunc(failures, func(f wire.RolloutHive) bool { return f.Hive == h.Name && f.Why == "failed" }) {
+				return fmt.Sprintf("%s has not recovered (%s)", h.Name, cmp.Or(h.Error, "no report shows it up"))
+			}
+		}
 		return ""
 	}
 	gap := fmt.Sprintf("version %d serves on no hive", p.Good.Number)
