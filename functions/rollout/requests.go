@@ -170,6 +170,8 @@ func (e *execution) applyChange(ctx context.Context) error {
 			return nil
 		case code == wire.RequestIDReused: // another replica has written or cancelled the change
 			return e.readHistory(ctx)
+		// An older replica rejects a patch, and may get most requests. The next one may reach a newer replica.
+		case code == wire.InvalidRequest && attempt < maxWriteAttempts-1:
 		case code != wire.RevisionMismatch:
 			return e.skipIfPermanent(err)
 		}
