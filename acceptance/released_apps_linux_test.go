@@ -133,7 +133,7 @@ func TestReleased_HiveStartsOfflineFromItsStore(t *testing.T) {
 	f.wantStart("web", "v1", "first", "h1")
 	f.current.start(0).waitReady()
 	f.waitReport("h1", stopped)
-	f.checkHealthy("web")
+	f.checkHealthyWithNotice("web", "secret db could not be fetched again")
 }
 
 // Each app is at another stage of a rollout of v2 when the server and the hives are upgraded.

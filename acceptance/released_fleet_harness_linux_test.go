@@ -167,8 +167,14 @@ func (f *mixedFleet) checkStarts(app string) {
 // checkHealthy checks that the app is healthy and registered on every hive, with no further start.
 func (f *mixedFleet) checkHealthy(app string) {
 	f.t.Helper()
+	f.checkHealthyWithNotice(app, "")
+}
+
+// checkHealthyWithNotice is checkHealthy for an app whose message has the notice, or is empty for "".
+func (f *mixedFleet) checkHealthyWithNotice(app, notice string) {
+	f.t.Helper()
 	waitApp(f.t, f.nc, app, func(s *wire.AppStatus) bool {
-		return s.State == wire.AppHealthy && s.Healthy == len(f.hiveNames) && s.Message == ""
+		return s.State == wire.AppHealthy && s.Healthy == len(f.hiveNames) && strings.Contains(s.Message, notice) && (s.Message == "") == (notice == "")
 	})
 	natstest.Eventually(f.t, startLimit, "every hive is a backend of "+app, func() bool {
 		return strings.Count(string(f.request("resolve.lookup."+app, "").raw), "-"+app+`"`) == len(f.hiveNames)
