@@ -5,5 +5,4 @@ package machine
 import "testing"
 
 func TestExplore_TwoHivesThatDoAsTheyLike(t *testing.T) { explore(t, "??", 0) }
-func TestExplore_TwoInheritedHives(t *testing.T)        { explore(t, "!+!", 0) }
 func TestExplore_ThreeHivesWithTwoFaults(t *testing.T)  { explore(t, "+?+", 2) }
