@@ -229,9 +229,11 @@ func (l *Look) selectHive(i int, proven bool) {
 	h.Slot = h.Slot || l.needsSlot(i)
 	h.Counts = h.Counts || h.Inherited || h.Slot && (!proven || !h.Unwell || s.otherConfig)
 	h.Carried, h.Inherited = h.Carried || h.Inherited, false
-	if h.Phase == Waiting {
+	switch h.Phase {
+	case Waiting:
 		h.Phase, h.Diverged = Placed, s.otherConfig
-	} else if h.Phase == Changed {
+	case Changed:
 		h.Phase = Recalled
+	case Placed, Recalled, Already, Back, Stuck: // it is selected already, or never will be
 	}
 }
