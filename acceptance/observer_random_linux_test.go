@@ -28,7 +28,6 @@ func observerSeed(t *testing.T) uint64 {
 // repairs the app with one good version. It makes one short round. SOAK=20m repeats full rounds for that
 // long, on four fleets at once.
 func TestObserver_RandomIncidents(t *testing.T) {
-	t.Parallel()
 	soak, seed := soakDuration(t), observerSeed(t)
 	fleets := []struct{ hives, budget int }{{3, 1}, {3, 1}, {2, 1}, {5, 2}}
 	if soak == 0 {
