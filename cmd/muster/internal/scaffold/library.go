@@ -65,9 +65,6 @@ func librarySources(muster fs.FS) (map[string][]byte, error) {
 func libraryRequirements(goMod string) (goVersion, requirements string) {
 	versions := map[string]string{}
 	for line := range strings.Lines(goMod) {
-		if _, replacement, isReplaced := strings.Cut(line, "=>"); isReplaced { // go.sum has only that version
-			line = replacement
-		}
 		if words := strings.Fields(line); len(words) >= 2 {
 			versions[words[0]] = words[1]
 		}
