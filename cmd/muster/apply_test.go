@@ -70,6 +70,18 @@ agents:
 	})
 }
 
+// Commit acf60c8 stored True as true in a config with files. The plan shows the correction.
+func TestApply_ShowsACorrectedSpelling(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		muster.Serve(t, url)
+		run := runWith("--nats", url)
+		const file = "hive: h1\nagents: {web: {state: up, config: {command: [echo, a:b, :8080], files: {f: {text: x}}, env: {DEBUG: %s}}}}"
+		expectOutput(t, run(fmt.Sprintf(file, "true"), "apply -f -"), cli.OK, `["echo","a:b",":8080"]`)
+		expectOutput(t, run(fmt.Sprintf(file, "True"), "apply --diff -o table -f -"), cli.OK, `config.env.DEBUG true → "True"`)
+	})
+}
+
 func TestApply_SkipsHivesThatLackAFeature(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()

@@ -90,6 +90,17 @@ var runnerFields = []struct {
 // else. Such a field counts only if it is an object, in a config that has a command.
 func addedLater(field string) bool { return field == filesField || field == stopField }
 
+// IsKnownField reports whether [Parse] knows a top-level field of a config, given whether its value
+// is an object or null.
+func IsKnownField(name string, isObjectOrNull bool) bool {
+	for _, f := range runnerFields {
+		if f.name == name {
+			return isObjectOrNull || !addedLater(name)
+		}
+	}
+	return name == AppField || name == RestartField
+}
+
 // Parse extracts the runner's fields from a config. A config without a command starts no process.
 // Such a config is an error only if it seems meant to have a command: "command" is null, or the
 // config has another runner field or a misspelled one. If the error is an [*Error], the Spec holds

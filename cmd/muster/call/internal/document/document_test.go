@@ -30,7 +30,13 @@ var conversions = map[string]string{
 	"config: {env: {A: True}, command: [a], check: {command: [+1], strict: True}}": `{"config":{"env":{"A":"True"},"command":["a"],"check":{"command":["+1"],"strict":true}}}`,
 	"patch: {env: {A: FALSE, B: null}}":                                            `{"patch":{"env":{"A":"FALSE","B":null}}}`,
 
+	"config: {command: [a], files: {f: {text: 1.10}}, env: {A: True, B: {secret: 7}}}": `{"config":{"command":["a"],"files":{"f":{"text":"1.10"}},"env":{"A":"True","B":{"secret":"7"}}}}`,
+	"x-s: &s {signal: INT}\nconfig: {command: [True], stop: *s, muster_restart: r}":    `{"config":{"command":["True"],"stop":{"signal":"INT"},"muster_restart":"r"}}`,
+	"patch: {files: null, env: {A: True}, service: {name: 101}}":                       `{"patch":{"files":null,"env":{"A":"True"},"service":{"name":"101"}}}`,
+	"config: {command: [ls, ~, NULL, null], env: {A: ~}}":                              `{"config":{"command":["ls","~","NULL","null"],"env":{"A":null}}}`,
+
 	// In a config that may be for a hook, True stays a boolean.
+	"config: {stop: [b], command: [a, ~, True]}":               `{"config":{"stop":["b"],"command":["a",null,true]}}`,
 	"config: {image: i, command: [a], env: {A: True, B: 022}}": `{"config":{"image":"i","command":["a"],"env":{"A":true,"B":"022"}}}`,
 	"config: {env: {A: True}}":                                 `{"config":{"env":{"A":true}}}`,
 
@@ -38,6 +44,14 @@ var conversions = map[string]string{
 	"%YAML 1.2\n---\na: 1":                             `{"a":1}`,
 	"a\x00:\x00 \x001\x00":                             `{"a":1}`,
 	"a: 10\u00A0km\nb: '\u00A0'":                       "{\"a\":\"10\u00A0km\",\"b\":\"\u00A0\"}",
+
+	// The library alone refuses or misreads this punctuation.
+	"a: [echo, a:b, :8080]":                         `{"a":["echo","a:b",":8080"]}`,
+	"a: [::1,:2, # why\n  :3, &p :4, *p, ok? yes]":  `{"a":["::1",":2",":3",":4",":4","ok? yes"]}`,
+	"a: {b: :80, \"c\" :1, 'd':2, :e: f}":           `{"a":{"b":":80","c":1,"d":2,":e":"f"}}`,
+	"a: :80\nb: 'x :y? z'\nc: |\n  [:1] ok? \n  :2": `{"a":":80","b":"x :y? z","c":"[:1] ok? \n:2"}`,
+	"a: \"\\uFDD0 :1\"":                             "{\"a\":\"\uFDD0 :1\"}",
+	"a: \uFDD1 :1":                                  "{\"a\":\"\uFDD1 :1\"}",
 
 	// Strict parsers reject or reinterpret these, but existing files rely on them.
 	"a: \"x\"# why\nb: [1]#why":                    `{"a":"x","b":[1]}`,
@@ -95,6 +109,7 @@ var mistakes = map[string]string{
 	"      command: [a,\u00A0hush]": "no-break space",
 	"      command: hush\u200B":     "U+200B",
 	"      command: [hush":          "closing ]",
+	"      command: [:80, hush":     "closing ]",
 	"      command: \"hush":         "quote is not closed",
 	"      command: 'hush":          "quote is not closed",
 	"      command: \"a\" hush":     "after a closing quote",

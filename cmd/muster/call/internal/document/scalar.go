@@ -8,32 +8,53 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
+	"muster/internal/agentconfig"
 	"muster/wire"
 )
 
 // This file decides which JSON type each YAML scalar gets when YAML is converted to JSON. The
 // decision depends on the target type, the Go type into which the JSON will be decoded.
 //
-// The config of an agent (a workload) needs special rules. It is free-form JSON that is read either
-// by Muster's built-in process runner or by a hook, which is a user's script. The runner expects
-// text in command, env and check.command, and accepts a JSON number or boolean as its literal text.
-// A hook may expect real numbers and booleans there. A YAML number in those fields therefore becomes
-// a string only if it is not a valid JSON number: 1.10 stays a number, and 0755 becomes "0755".
+// An agent's config needs special rules. It is free-form JSON that is read either by the runner or
+// by a hook. The runner expects text in command, env and check.command, and accepts a JSON number or
+// boolean as its literal text. A hook may expect real numbers and booleans there. A YAML number in
+// those fields therefore becomes a string only if it is not a valid JSON number: 1.10 stays a
+// number, and 0755 becomes "0755".
 
 type (
-	// runnerText is the target type of the scalars in those fields if the config is for the runner.
-	// The YAML boolean true stays a boolean, but True becomes the string "True".
-	runnerText struct{}
-	// hookText replaces runnerText if the config may be for a hook. Both true and True become the
-	// boolean true.
+	// runnerEnv is the target type of a variable's value in a config for the runner. The YAML boolean
+	// true stays a boolean, but True becomes the string "True".
+	runnerEnv struct {
+		Secret string `json:"secret"`
+	}
+	// runnerArg is like runnerEnv, for an item of a command. There ~ and null are text too.
+	runnerArg struct{}
+	// hookText replaces both if the config may be for a hook. Both true and True become the boolean
+	// true.
 	hookText struct{}
 
-	// textFields is the target type of a config. It lists the fields where the runner expects text.
-	textFields[T runnerText | hookText] struct {
-		Command []T          `json:"command"`
-		Env     map[string]T `json:"env"`
+	// runnerConfig is the target type of a config for the runner. It lists the fields that hold text.
+	runnerConfig struct {
+		Command []runnerArg          `json:"command"`
+		Env     map[string]runnerEnv `json:"env"`
 		Check   struct {
-			Command []T `json:"command"`
+			Command []runnerArg `json:"command"`
+		} `json:"check"`
+		Files map[string]struct {
+			From   string `json:"from"`
+			Text   string `json:"text"`
+			Secret string `json:"secret"`
+		} `json:"files"`
+		Service struct {
+			Name string `json:"name"`
+		} `json:"service"`
+	}
+	// hookConfig is the target type of any other config.
+	hookConfig struct {
+		Command []hookText          `json:"command"`
+		Env     map[string]hookText `json:"env"`
+		Check   struct {
+			Command []hookText `json:"command"`
 		} `json:"check"`
 	}
 )
@@ -60,18 +81,16 @@ func isConfig(t reflect.Type) bool {
 func configType(t reflect.Type, pairs []*yaml.Node) reflect.Type {
 	forRunner := t == reflect.TypeFor[Patch]()
 	for pair := range slices.Chunk(pairs, 2) {
-		switch pair[0].Value {
-		case "command":
-			forRunner = true
-		case "env", "dir", "check", "service": // the runner's other fields
-		default:
-			return reflect.TypeFor[textFields[hookText]]()
+		name, tag := pair[0].Value, pair[1].ShortTag()
+		if !agentconfig.IsKnownField(name, tag == "!!map" || tag == "!!null") {
+			return reflect.TypeFor[hookConfig]()
 		}
+		forRunner = forRunner || name == "command"
 	}
 	if forRunner {
-		return reflect.TypeFor[textFields[runnerText]]()
+		return reflect.TypeFor[runnerConfig]()
 	}
-	return reflect.TypeFor[textFields[hookText]]()
+	return reflect.TypeFor[hookConfig]()
 }
 
 // kindOf is like t.Kind, but accepts a nil t.
@@ -109,8 +128,11 @@ var (
 func (d *Document) writeScalar(n *yaml.Node, t reflect.Type) error {
 	tag, literal := n.ShortTag(), strings.ToLower(n.Value)
 	isBool, isNumber := tag == "!!bool" && (literal == "true" || literal == "false"), tag == "!!int" || tag == "!!float"
-	forRunner, forHook := t == reflect.TypeFor[runnerText](), t == reflect.TypeFor[hookText]()
+	isArg := t == reflect.TypeFor[runnerArg]()
+	forRunner, forHook := isArg || t == reflect.TypeFor[runnerEnv](), t == reflect.TypeFor[hookText]()
 	switch {
+	case tag == "!!null" && isArg && n.Value != "":
+		return d.writeString(n)
 	case tag == "!!null":
 		literal = "null"
 	case kindOf(t) == reflect.Bool && n.Style == 0 && yaml11Bools[literal] != "": // unquoted yes, no, on or off

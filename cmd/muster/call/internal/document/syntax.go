@@ -38,8 +38,8 @@ var parserError = regexp.MustCompile(`(?s)^(?:yaml: )?(?:line (\d+): )?(.*)`)
 // parseLines parses all documents in lines and returns the first failure.
 func parseLines(lines []string) parseFailure {
 	// Prepend a newline, because the parser counts lines from 0 and omits line 0 from its errors.
-	for dec := yaml.NewDecoder(strings.NewReader("\n" + strings.Join(lines, ""))); ; {
-		err := dec.Decode(new(yaml.Node))
+	for p := newParser("\n" + strings.Join(lines, "")); ; {
+		_, err := p.next()
 		if errors.Is(err, io.EOF) {
 			return parseFailure{}
 		} else if err != nil {

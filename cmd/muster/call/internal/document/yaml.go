@@ -1,12 +1,10 @@
 package document
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -16,10 +14,6 @@ import (
 	"muster/runtime/payload"
 )
 
-// version12 matches the directive "%YAML 1.2". The parser rejects that directive even though it
-// reads scalars as YAML 1.2 does, so [YAML] rewrites it to 1.1.
-var version12 = regexp.MustCompile(`(?m)^%YAML 1\.2\b`)
-
 // YAML converts each non-empty YAML document in text to JSON. into is the Go type that will decode
 // the JSON, or nil if that is unknown; it determines whether an unquoted scalar such as 8080
 // becomes a string. On an error, YAML also returns the documents before the faulty one.
@@ -27,12 +21,9 @@ func YAML(text []byte, into reflect.Type) (docs []*Document, err error) {
 	if text, err = payload.UTF8(text); err != nil {
 		return nil, err
 	}
-	if bytes.Contains(text, []byte("%YAML")) {
-		text = version12.ReplaceAll(text, []byte("%YAML 1.1"))
-	}
-	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
-		var root yaml.Node
-		if err := dec.Decode(&root); errors.Is(err, io.EOF) {
+	for p := newParser(string(text)); ; {
+		root, err := p.next()
+		if errors.Is(err, io.EOF) {
 			return docs, nil
 		} else if err != nil {
 			return docs, explainSyntaxError(text, err)
