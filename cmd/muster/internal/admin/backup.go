@@ -13,6 +13,7 @@ import (
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/internal/backup"
 	"muster/cmd/muster/internal/users"
+	"muster/internal/flow"
 	"muster/runtime/disk"
 )
 
@@ -50,7 +51,7 @@ func (c Backup) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	ctx, cancelOnDenial := connection.Refusable(ctx)
-	nc, err := c.Dial(nats.Name("muster backup"), cancelOnDenial)
+	nc, err := c.Dial(nats.Name("muster backup"), cancelOnDenial, flow.Metered)
 	if err != nil {
 		return connection.DialFailed(err)
 	}

@@ -20,6 +20,7 @@ import (
 
 	"muster/cmd/muster/internal/users"
 	"muster/internal/custom"
+	"muster/internal/flow"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -169,12 +170,12 @@ func (w *writer) getEach(ctx context.Context, stream string, last uint64, visit 
 
 // nextMessage asks a stream's leader for the first message after seq. It returns nil if there is none.
 func nextMessage(ctx context.Context, nc *nats.Conn, stream string, seq uint64) (*message, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := flow.WithSilence(ctx, nc, requestTimeout)
 	defer cancel()
 	var got server.Got
 	switch err := requestJSON(ctx, nc, wire.APIMessageGet(stream), server.Get{NextFor: ">", Seq: seq + 1}, &got); {
 	case err != nil:
-		return nil, err
+		return nil, cmp.Or(context.Cause(ctx), err)
 	case got.Error == nil:
 		return (*message)(&got.Message), nil
 	case got.Error.ErrorCode == server.CodeNoMessage:
