@@ -107,7 +107,7 @@ func provokeInternal(t *testing.T) parsedReply {
 		t.Fatal(err)
 	}
 	a := mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("paused"))
-	if e := a.mustFailWith(t, wire.Internal); len(e.Details) != 0 || strings.Contains(e.Message, "sealed") {
+	if e := a.mustFailWith(t, wire.Internal); len(e.Details) != 1 || e.Details["outcome"] != wire.Unknown || strings.Contains(e.Message, "sealed") {
 		t.Errorf("the cause is for the log: %s", a.raw)
 	}
 	return a

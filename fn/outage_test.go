@@ -1,6 +1,7 @@
 package fn_test
 
 import (
+	"bytes"
 	"testing"
 	"time"
 
@@ -69,5 +70,24 @@ func TestSendsRetryWithoutACount(t *testing.T) {
 		}
 		setLimit(1 << 20)
 		w.await(`"value":3}`, "count.view.k")
+	})
+}
+
+func TestErrorsOfChangesHaveAnOutcome(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		r := start(w, banktest.New())
+		w.expect(`"outcome":"not_applied"`, "bank.credit.a", `{"amount":"five"}`)
+		w.expect(`"balance":5`, "bank.credit.a", `{"amount":5}`)
+		r.proxy.OnClientBytes(func(b []byte) {
+			if bytes.Contains(b, []byte("PUB $KV.muster_fn_bank.a ")) {
+				r.proxy.DropToClient(true)
+			}
+		})
+		w.expect(`"outcome":"unknown"`, "bank.credit.a", `{"amount":5}`)
+		r.proxy.OnClientBytes(nil)
+		r.proxy.DropToClient(false)
+		w.server.DisableJetStream()
+		time.Sleep(10 * time.Second)
+		w.expect(`"outcome":"not_applied"`, "bank.credit.a", `{"amount":5}`)
 	})
 }

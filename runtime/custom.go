@@ -7,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/custom"
+	"muster/runtime/internal/written"
 	"muster/runtime/kv"
 	"muster/runtime/server"
 	"muster/runtime/spec"
@@ -42,6 +43,7 @@ func (b *Bus) Provision(ctx context.Context, function string, withBucket bool) e
 // DeleteConsumers deletes the trigger consumers of a custom function. Its triggers then become
 // unroutable.
 func (b *Bus) DeleteConsumers(ctx context.Context, function string) error {
+	written.Mark(ctx)
 	for _, queue := range []string{function, custom.Jobs(function)} {
 		durable := wire.DurableTriggers(queue)
 		if err := b.link.JS.DeleteConsumer(ctx, wire.StreamTriggers, durable); err != nil && !errors.Is(err, jetstream.ErrConsumerNotFound) {

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"muster/runtime/internal/written"
 	"muster/runtime/pulse"
 	"muster/runtime/store"
 	"muster/runtime/sweep"
@@ -35,7 +36,7 @@ type requestContext struct {
 	done       atomic.Pointer[chan struct{}] // allocated by the first call to Done
 	ended      atomic.Bool
 	aborted    atomic.Bool            // ended early because the process is shutting down
-	stored     atomic.Bool            // a change was written to a KV bucket for this request
+	written    atomic.Bool            // the request may have changed stored state; see package written
 	afterFunc  atomic.Pointer[func()] // called when the context ends
 	owner      interface {
 		timeOut()    // replies with a timeout error
@@ -191,14 +192,13 @@ func (c *requestContext) Awaited() bool {
 	return !c.ended.Load() && !c.expired(time.Now()) && c.owner.owned()
 }
 
-// MarkStored is called by package store after it has written a change under this context. If the
-// request fails later, its error reply then does not claim that the change was not applied.
-func (c *requestContext) MarkStored() { c.stored.Store(true) }
-
-// Value returns c for [store.AwaitedKey] and nil for any other key.
+// Value has values for [store.AwaitedKey] and [written.Key].
 func (c *requestContext) Value(key any) any {
-	if key == (store.AwaitedKey{}) {
+	switch key.(type) {
+	case store.AwaitedKey:
 		return c
+	case written.Key:
+		return &c.written
 	}
 	return nil
 }

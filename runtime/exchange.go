@@ -126,7 +126,7 @@ func (x *exchange) timeOut() {
 		return
 	}
 	e := wire.Errorf(wire.DeadlineExceeded, "the request timed out; changes that were already stored are not rolled back").With("outcome", wire.Unknown)
-	if !x.op.Changes { // a read-only op
+	if !x.service.fn.Acts(x.op) {
 		e = wire.Errorf(wire.DeadlineExceeded, "the request timed out before a result was available").With("outcome", wire.NotApplied)
 	}
 	x.fail(e)

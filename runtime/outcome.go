@@ -7,30 +7,32 @@ import (
 )
 
 // requestOutcome converts the error from one step of a request's handler into the error for the
-// whole request. Errors of read-only operations (op.Changes is false) are returned as they are.
+// whole request, whose "outcome" detail says whether the request was applied. Errors of read-only
+// ops are returned as they are.
 //
-// An error whose "outcome" detail is not_applied, or that has no outcome and the code Contended (too
-// many write conflicts), means only that the failed step wrote nothing. The caller would read it as
-// a guarantee that the request had no effect. That is false if an earlier step of the handler stored
-// a change. It may also be false if the request has an id (idempotency key), because another attempt
-// with that id may have been applied, or may yet be. In both cases requestOutcome returns a copy of
-// the error with the outcome unknown.
+// A step can only tell that it wrote nothing itself, so its not_applied is checked like an error
+// without an outcome. Any other outcome stands.
 func (x *exchange) requestOutcome(e *wire.Error) *wire.Error {
 	outcome := e.Details["outcome"]
-	unwritten := outcome == wire.NotApplied || outcome == nil && e.Code == wire.Contended
-	if !x.op.Changes || !unwritten {
+	if !x.service.fn.Acts(x.op) || outcome != nil && (outcome != wire.NotApplied || !x.op.Changes) {
 		return e
 	}
+	whole := *e
+	whole.Details = maps.Clone(e.Details) // requests batched into one write share the error
 	var caveat string
 	switch {
-	case x.ctx.stored.Load():
-		caveat = "an earlier step of this request was stored"
-	case x.in.RequestID != "":
+	case x.ctx.written.Load():
+		caveat = "an earlier step of this request may have been stored"
+	// A refusal covers the earlier attempts with its id, because their outcome would have replaced it.
+	case x.in.RequestID != "" && (e.Status() >= 500 || e.Retryable()):
 		caveat = "another attempt with this request id may have been applied, so repeat the request with the same id"
+	// A handler may have crashed at any point, and the effects of a sled's ops are not tracked.
+	case e.Code == wire.Internal || !x.op.Changes:
 	default:
-		return e
+		return whole.With("outcome", wire.NotApplied)
 	}
-	unknown := wire.Errorf(e.Code, "%s; %s", e.Message, caveat).Because(e.Unwrap())
-	unknown.Details = maps.Clone(e.Details) // requests batched into one write share the error
-	return unknown.With("outcome", wire.Unknown)
+	if caveat != "" && (outcome != nil || e.Code == wire.Contended) { // the message says that nothing was stored
+		whole.Message = wire.Errorf(e.Code, "%s; %s", e.Message, caveat).Message
+	}
+	return whole.With("outcome", wire.Unknown)
 }

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"muster/runtime/natstest"
@@ -26,6 +27,13 @@ func TestOutcome_NotAppliedCoversTheWholeRequest(t *testing.T) {
 			failing(Op{Name: "read"}, late),
 			failing(Op{Name: "write", Changes: true}, late),
 			failing(Op{Name: "contend", Changes: true}, wire.Errorf(wire.Contended, "lost")),
+			failing(Op{Name: "outage", Changes: true}, wire.Errorf(wire.Unavailable, "down")),
+			failing(Op{Name: "refuse", Changes: true}, wire.Invalid("", "no")),
+			failing(Op{Name: "custom", Changes: true}, wire.Errorf("Later", "later").WithStatus(503)),
+			failing(Op{Name: "crash", Changes: true}, errors.New("bug")),
+			NewOp[struct{}, struct{}](Op{Name: "huge", Changes: true}, func(context.Context, *Request[struct{}]) (any, error) {
+				return make(wire.Raw, 2<<20), nil
+			}),
 			NewOp[struct{}, struct{}](Op{Name: "steps", Changes: true}, func(ctx context.Context, _ *Request[struct{}]) (any, error) {
 				if _, err := records.Update(ctx, "k", store.Origin{}, func(string, uint64) (bool, error) { return true, nil }); err != nil {
 					return nil, err
@@ -41,6 +49,13 @@ func TestOutcome_NotAppliedCoversTheWholeRequest(t *testing.T) {
 			{"write", "", "30s", wire.NotApplied},
 			{"contend", "again", "30s", wire.Unknown},
 			{"steps", "", "30s", wire.Unknown},
+			{"outage", "", "30s", wire.NotApplied},
+			{"outage", "again", "30s", wire.Unknown},
+			{"refuse", "again", "30s", wire.NotApplied},
+			{"custom", "", "30s", wire.NotApplied},
+			{"custom", "again", "30s", wire.Unknown},
+			{"crash", "", "30s", wire.Unknown},
+			{"huge", "", "30s", wire.Unknown},
 			{"read", "again", "30s", wire.NotApplied},
 		} {
 			headers := []string{wire.HeaderTimeout, c.timeout}

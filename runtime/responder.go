@@ -62,6 +62,7 @@ func (requestResponder) release(x *exchange) {
 }
 
 func (requestResponder) succeed(x *exchange, reply any) {
+	x.ctx.written.Store(true) // the request is applied, even if its reply cannot be sent
 	if raw, isRaw := reply.(wire.Raw); isRaw {
 		x.sendSuccess(raw)
 		return

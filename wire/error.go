@@ -37,8 +37,8 @@ const (
 	ServerTooOld         = "server_too_old"        // the NATS server's version is not supported
 )
 
-// Values of Details["outcome"] in errors such as [DeadlineExceeded], [Unavailable] and [Busy]. They
-// state whether the requested change was applied.
+// Values of Details["outcome"], which every error of an op that changes state has. They state
+// whether the requested change was applied.
 const (
 	NotApplied = "not_applied" // nothing was changed, and nothing will be
 	Recorded   = "recorded"    // the change is stored, but a later step is unfinished; repeat the request

@@ -70,7 +70,10 @@ func (f *function) put(ctx context.Context, r *runtime.Request[wire.Raw]) (any, 
 		return nil, err
 	}
 	file, err := f.read(ctx, digest)
-	if err != nil {
+	if err != nil && r.Origin.RequestID != "" && wire.AsError(err).Code == wire.FileNotFound {
+		// Chunks have no idempotency records, so an earlier attempt may have preceded the removal.
+		return nil, wire.AsError(err).With("outcome", wire.Unknown)
+	} else if err != nil {
 		return nil, err
 	}
 	switch offset := index * wire.FileChunk; {

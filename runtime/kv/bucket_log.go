@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -14,6 +15,7 @@ import (
 	"github.com/nats-io/nuid"
 	"github.com/synadia-io/orbit.go/jetstreamext"
 
+	"muster/runtime/internal/written"
 	"muster/runtime/server"
 	"muster/runtime/store"
 	"muster/wire"
@@ -118,7 +120,11 @@ func (k *Bucket) Write(ctx context.Context, entries []store.Entry) (uint64, erro
 	if err := k.events.AwaitAligned(ctx); err != nil {
 		return 0, err
 	}
-	return k.write(ctx, entries)
+	revision, err := k.write(ctx, entries)
+	if err == nil || errors.Is(err, store.ErrUnsure) || wire.AsError(err).Details["outcome"] == wire.Unknown {
+		written.Mark(ctx)
+	}
+	return revision, err
 }
 
 // write is Write without waiting for the bucket's sequence to be aligned with the events stream.
@@ -276,8 +282,14 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 			if logged := k.fullLoggedAt.Load(); time.Since(time.Unix(0, logged)) >= fullLogInterval && k.fullLoggedAt.CompareAndSwap(logged, time.Now().UnixNano()) {
 				k.account.link.Log.Error("jetstream storage is full", "bucket", k.spec.Name, "cause", err)
 			}
-			return wire.Errorf(wire.Unavailable, "JetStream has no storage left for the change: %s", api.Description).
+			full := wire.Errorf(wire.Unavailable, "JetStream has no storage left for the change: %s", api.Description).
 				With("reason", wire.JetStreamUnavailable).Because(err)
+			// A stream's limits and a failed disk share a code. After the latter, the write may be in
+			// the file, or on the other servers.
+			if api.ErrorCode == codeStoreFailed && !strings.HasPrefix(api.Description, "maximum ") {
+				full.With("outcome", wire.Unknown)
+			}
+			return full
 		case server.Unlisted: // an unexpected rejection
 		}
 		return fmt.Errorf("write to %s: %w", subject, wire.AsError(err))

@@ -45,6 +45,7 @@ const (
 const (
 	codeNoPeers        jetstream.ErrorCode = 10005 // also returned when no server of a cluster has enough storage
 	codeNoStorage      jetstream.ErrorCode = 10047
+	codeStoreFailed    jetstream.ErrorCode = 10077
 	codeStreamTooLarge jetstream.ErrorCode = 10122 // max_bytes exceeds the account's limit per stream
 )
 

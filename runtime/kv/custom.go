@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/runtime/internal/written"
 	"muster/runtime/server"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -50,6 +51,7 @@ func (a *Account) Provision(ctx context.Context, bucket spec.BucketSpec, withBuc
 func (k *Bucket) Purge(ctx context.Context, filter string, last uint64) error {
 	body := fmt.Appendf(nil, `{"filter":%q,"seq":%d}`, wire.KeySubject(k.spec.Name, filter), last+1)
 	var reply server.Ack
+	written.Mark(ctx)
 	if err := k.account.link.Ask(ctx, wire.APIPurge(k.stream), body, &reply); err != nil || reply.Error == nil {
 		return err
 	}

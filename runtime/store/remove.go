@@ -50,7 +50,6 @@ func writeMarker(ctx context.Context, log Log, marker Entry) (removed bool, err 
 		return revision, err
 	})
 	if err == nil {
-		markStored(ctx) // note in ctx that the request changed data, so that a later error does not claim "not applied"
 		return true, nil
 	}
 	if _, conflict := errors.AsType[*Conflict](err); !conflict {
@@ -60,9 +59,6 @@ func writeMarker(ctx context.Context, log Log, marker Entry) (removed bool, err 
 	rev, err := Read(ctx, log, marker.Key)
 	if err != nil {
 		return false, markUnknownIf(err, maybeStored)
-	}
-	if maybeStored && rev.Absent() {
-		markStored(ctx)
 	}
 	return rev.Absent(), nil
 }

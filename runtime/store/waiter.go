@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"muster/runtime/internal/written"
 	"muster/wire"
 )
 
@@ -99,8 +100,8 @@ func (w *waiter[D]) finish(r Result[D], err error) {
 	w.result, w.err, w.hasOutcome = r, err, true
 	if w.stage.Swap(stageFinished) != stageFinished {
 		w.stop()
-		if r.Changed {
-			markStored(w.ctx)
+		if r.Changed || err != nil && wire.AsError(err).Details["outcome"] == wire.Unknown {
+			written.Mark(w.ctx)
 		}
 		deliver(w.callback, r, err)
 	}
@@ -123,6 +124,7 @@ func (w *waiter[D]) abandon() {
 	case stageFinished: // the outcome has just been delivered
 		return
 	case stageSent:
+		written.Mark(w.ctx)
 		err = wire.Errorf(wire.DeadlineExceeded, "the store did not reply in time; the change may or may not be stored").
 			With("outcome", wire.Unknown)
 	default:
@@ -168,14 +170,6 @@ func Awaited(ctx context.Context) bool {
 	}
 	a, ok := ctx.Value(AwaitedKey{}).(awaiter)
 	return !ok || a.Awaited()
-}
-
-// markStored records on the request behind ctx, if any, that one of its changes is stored. If that
-// request fails later, its error reply must not claim that nothing was applied (wire.NotApplied).
-func markStored(ctx context.Context) {
-	if request, ok := ctx.Value(AwaitedKey{}).(interface{ MarkStored() }); ok {
-		request.MarkStored()
-	}
 }
 
 // While returns a context for which [Awaited] additionally requires condition to return true. The

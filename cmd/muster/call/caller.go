@@ -119,7 +119,7 @@ func (c *caller) reportUnsent(ctx context.Context, out io.Writer, err error) err
 		if e, ok := errors.AsType[*wire.Error](err); ok {
 			rejection.Details = e.Details
 		}
-		if text, err := encode(rejection.Body(c.requestID)); err == nil {
+		if text, err := encode(rejection.With("outcome", wire.NotApplied).Body(c.requestID)); err == nil {
 			printJSON(out, text)
 		}
 	}
