@@ -17,7 +17,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   denyDelete: true
   allowRollup: true
@@ -44,7 +44,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   subjectDeleteMarkerTtl: "1s"
   denyDelete: true
@@ -72,7 +72,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   denyDelete: true
   allowRollup: false
@@ -99,7 +99,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   subjectDeleteMarkerTtl: "1s"
   denyDelete: true
@@ -127,7 +127,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   denyDelete: true
   allowRollup: true
@@ -154,7 +154,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   denyDelete: true
   allowRollup: true
@@ -181,7 +181,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "100ms"
   denyDelete: true
   allowRollup: true
@@ -235,7 +235,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   subjectDeleteMarkerTtl: "1s"
   denyDelete: true
@@ -263,7 +263,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   denyDelete: true
   allowRollup: true
@@ -290,7 +290,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   denyDelete: true
   allowRollup: true
@@ -317,7 +317,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "100ms"
   denyDelete: true
   allowRollup: true
@@ -344,7 +344,7 @@ spec:
   maxMsgs: -1
   maxBytes: -1
   maxMsgSize: -1
-  maxConsumers: -1
+  maxConsumers: 1000000
   duplicateWindow: "2m0s"
   denyDelete: true
   allowRollup: false

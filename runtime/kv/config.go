@@ -25,9 +25,9 @@ const recordHistory = store.KeptRevisions
 // stream needs the IDs. In the bucket, the expected revision already rejects a repeated write.
 const bucketDuplicates = 100 * time.Millisecond
 
-// hiveConsumers is the consumer limit of the buckets that every hive (managed host) watches. It must
-// be explicit: from nats-server 2.15 on, a stream without a limit accepts only 1,000 consumers.
-const hiveConsumers = 1_000_000
+// maxWatchers is the consumer limit of the built-in buckets, which hives and clients watch. It must be
+// explicit: from nats-server 2.15 on, a stream without a limit accepts only 1,000 consumers.
+const maxWatchers = 1_000_000
 
 // bucketConfig returns the configuration of the stream behind a KV bucket. A record bucket keeps a
 // history of each key, and the keys of a lease bucket expire unless they are renewed. For both
@@ -57,8 +57,8 @@ func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 		c.MaxMsgsPerSubject = recordHistory
 		c.AllowAtomicPublish = true
 	}
-	if b.Name == wire.BucketWanted || b.Name == wire.BucketReported {
-		c.MaxConsumers = hiveConsumers
+	if b.Function == "" {
+		c.MaxConsumers = maxWatchers
 	}
 	if b.EventType != "" {
 		c.Duplicates = bucketDuplicates
