@@ -9,7 +9,6 @@ import (
 	"io"
 	"log/slog"
 	"net/netip"
-	"regexp"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,6 +19,7 @@ import (
 	"muster/cmd/muster/internal/enrol"
 	"muster/cmd/muster/internal/role"
 	"muster/edge/hive"
+	"muster/internal/hostname"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -70,15 +70,11 @@ func (f hiveFlags) validate(store string) error {
 	return cli.Exit(cli.Usage, errors.New(problem))
 }
 
-// hostName matches DNS names. The last label must start with a letter, which rules out mistyped IP
-// addresses.
-var hostName = regexp.MustCompile(`^([[:alnum:]]([[:alnum:]-]*[[:alnum:]])?\.)*[[:alpha:]]([[:alnum:]-]*[[:alnum:]])?\.?$`)
-
 func validHost(host string) bool {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return !ip.IsUnspecified() && !ip.IsMulticast()
 	}
-	return len(host) <= 253 && hostName.MatchString(host)
+	return hostname.Valid(host)
 }
 
 // openHive opens a hive, which the caller must run and close. f must have passed validate. store is

@@ -3,12 +3,12 @@ package machine
 import (
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"muster/functions/resolve/dns"
+	"muster/internal/hostname"
 	"muster/wire"
 )
 
@@ -92,9 +92,6 @@ func checkDNS(s *wire.DNSSource) error {
 	return nil
 }
 
-// hostnamePattern matches a host name. Underscores and a trailing dot are allowed.
-var hostnamePattern = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?)*\.?$`)
-
 // CheckAddress validates the syntax of address s: an IP address or host name and a port from 1 to
 // 65535, with IPv6 in brackets. field is the request field to name in the error.
 func CheckAddress(field, s string) error {
@@ -125,7 +122,7 @@ func CheckAddress(field, s string) error {
 	case strings.Contains(host, ":"):
 		return invalid("an IPv6 address must be in brackets")
 	}
-	if len(host) > 253 || !hostnamePattern.MatchString(host) || endsInNumber(host) {
+	if !hostname.Valid(host) {
 		return invalid("the host is neither an IP address nor a host name")
 	}
 	return nil
@@ -143,12 +140,4 @@ func CheckReachable(field, s string) error {
 		return wire.Invalid(field, "%s is an address that no client can use: %s", field, reason)
 	}
 	return nil
-}
-
-// endsInNumber reports whether the last label of host is a number. Such a host is a malformed IPv4
-// address rather than a host name.
-func endsInNumber(host string) bool {
-	last := host[strings.LastIndexByte(strings.TrimSuffix(host, "."), '.')+1:]
-	_, err := strconv.ParseUint(strings.TrimSuffix(last, "."), 10, 64)
-	return err == nil
 }

@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"muster/internal/hostname"
 )
 
 const (
@@ -24,10 +25,6 @@ type Address struct {
 	Port int
 }
 
-// hostName matches DNS names. The last label must start with a letter, which rules out mistyped IP
-// addresses.
-var hostName = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]*[a-z0-9])?\.)*[a-z]([a-z0-9-]*[a-z0-9])?$`)
-
 // ParseAddress parses HOST or HOST:PORT.
 func ParseAddress(s string) (Address, error) {
 	a := Address{strings.Trim(strings.TrimSpace(s), "[]"), defaultPort}
@@ -40,7 +37,7 @@ func ParseAddress(s string) (Address, error) {
 	a.Host = strings.TrimSuffix(strings.ToLower(a.Host), ".")
 	if ip, err := netip.ParseAddr(a.Host); err == nil && !ip.IsUnspecified() && ip.Zone() == "" {
 		a.Host = ip.String()
-	} else if len(a.Host) > 253 || !hostName.MatchString(a.Host) {
+	} else if !hostname.Valid(a.Host) || strings.HasSuffix(a.Host, ".") {
 		return a, fmt.Errorf("%q is not a host name or IP address at which clients can reach a node", s)
 	}
 	return a, nil

@@ -13,6 +13,7 @@ import (
 func TestParseMembers(t *testing.T) {
 	for flags, want := range map[string]string{
 		"N1.Example.org.":            "n1.example.org:4222",
+		"3f2a9c1b0d4e":               "3f2a9c1b0d4e:4222",
 		"::1":                        "[::1]:4222",
 		"n2 n3,n1:4223,n2:4222":      "n1:4223,n2:4222,n3:4222",
 		"[::1]:1 [::1]:1,[::1]:2,n3": "[::1]:1,[::1]:2,n3:4222",
