@@ -45,9 +45,12 @@ func (c Logs) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer client.close()
+	joiner := logJoiner{fetch: func(q wire.LogQuery) (logs wire.Logs, err error) {
+		err = client.request(ctx, wire.Subject(wire.Declare, "logs", c.Hive, c.Agent), q, &logs)
+		return logs, err
+	}}
 	for query, failing := (wire.LogQuery{Tail: &c.Tail, Failed: c.Failed}), false; ; {
-		var logs wire.Logs
-		err := client.request(ctx, wire.Subject(wire.Declare, "logs", c.Hive, c.Agent), query, &logs)
+		logs, err := joiner.next(query, c.Follow)
 		switch {
 		case err == nil:
 			c.print(std, logs)

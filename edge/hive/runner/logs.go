@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"strings"
+	"unicode/utf8"
 
 	"muster/wire"
 )
@@ -53,7 +54,7 @@ func (r *Runner) Logs(name string, q wire.LogQuery) (logs wire.Logs, err error) 
 	var text []byte
 	switch {
 	case q.Failed:
-		text = lastLines(a.failedOutput(q.ConfigHash), lines)
+		text = lastLines(trimCutStart(a.failedOutput(q.ConfigHash)), lines)
 	case q.After != "":
 		text, logs.Next, logs.Skipped = a.output.since(q.After)
 	default:
@@ -86,7 +87,8 @@ func (o *output) end() (text []byte, next string, truncated bool) {
 	text, size := tail(o.file, 0, wire.LogBytesMax+1)
 	before, _ := tail(o.file+rotatedSuffix, 0, int64(wire.LogBytesMax+1-len(text)))
 	text, truncated = limitText(append(before, text...))
-	return text, fmt.Sprintf(positionFormat, o.rotations, size), truncated
+	text, next = o.holdBack(trimCutStart(text), size)
+	return text, next, truncated
 }
 
 // since is like end, for the output after a position. skipped is true if some of it is missing.
@@ -108,7 +110,35 @@ func (o *output) since(position string) (text []byte, next string, skipped bool)
 	}
 	text, size := tail(o.file, offset, wire.LogBytesMax+1)
 	text, truncated := limitText(append(before, text...))
-	return text, fmt.Sprintf(positionFormat, o.rotations, size), skipped || truncated
+	if skipped = skipped || truncated; skipped {
+		text = trimCutStart(text)
+	}
+	text, next = o.holdBack(text, size)
+	return text, next, skipped
+}
+
+// holdBack removes an incomplete character from the end of text, which ends at offset end of the log. It
+// returns the position after the rest, so that the next read gets the whole character.
+func (o *output) holdBack(text []byte, end int64) (_ []byte, next string) {
+	rotations := o.rotations
+	for n := 1; n < utf8.UTFMax && n <= len(text); n++ {
+		if start := len(text) - n; !utf8.FullRune(text[start:]) {
+			text, end = text[:start], end-int64(n)
+			break
+		}
+	}
+	if end < 0 && rotations > 0 { // the character began before the rotation
+		rotations, end = rotations-1, end+o.rotatedAt
+	}
+	return text, fmt.Sprintf(positionFormat, rotations, max(end, 0))
+}
+
+// trimCutStart removes the rest of a character that began before text.
+func trimCutStart(text []byte) []byte {
+	for n := 1; n < utf8.UTFMax && len(text) > 0 && !utf8.RuneStart(text[0]); n++ {
+		text = text[1:]
+	}
+	return text
 }
 
 // limitText keeps the whole lines in the last wire.LogBytesMax of text, or the end of a longer line.

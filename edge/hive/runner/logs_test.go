@@ -79,3 +79,34 @@ func TestLogs_FollowAcrossARotation(t *testing.T) {
 		t.Errorf("a position after the end: %+v", got)
 	}
 }
+
+func TestLogs_CutOnlyBetweenCharacters(t *testing.T) {
+	f := newLogFixture(t)
+	fmt.Fprint(f.log, "a"+"😀"[:1])
+	logs := f.read(wire.LogQuery{})
+	shown := logs.Text
+	follow := func(written string) {
+		fmt.Fprint(f.log, written)
+		logs = f.read(wire.LogQuery{After: logs.Next})
+		shown += logs.Text
+	}
+	follow("😀"[1:3])
+	if follow("😀"[3:] + "b"); shown != "a😀b" {
+		t.Errorf("a character in three parts: %q", shown)
+	}
+
+	follow(strings.Repeat("€", maxLogBytes/3+1) + "€"[:1])
+	for what, got := range map[string]wire.Logs{"follow": logs, "tail": f.read(wire.LogQuery{})} {
+		if !got.Skipped || got.Text == "" || strings.Trim(got.Text, "€") != "" {
+			t.Errorf("%s of a long line: skipped %t, with %.20q", what, got.Skipped, strings.ReplaceAll(got.Text, "€", ""))
+		}
+	}
+
+	if shown = ""; !f.agent("a").output.rotate() {
+		t.Fatal("the log was not rotated")
+	}
+	follow("€"[1:2])
+	if follow("€"[2:]); shown != "€" {
+		t.Errorf("a character across a rotation: %q", shown)
+	}
+}
