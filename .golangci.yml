@@ -273,6 +273,7 @@ linters:
             - "!$test"
           allow:
             - muster/wire$
+            - muster/internal/dial$
             - muster/internal/resend$
             - muster/runtime/ask$
             - muster/runtime/lease$

@@ -1,5 +1,5 @@
 // Package dial works out which NATS servers to connect to and how to authenticate, for the muster
-// command and for custom functions. Like the nats CLI, it reads flags, environment variables and NATS
+// command, package client and custom functions. Like the nats CLI, it reads flags, environment variables and NATS
 // contexts (the nats CLI's JSON connection profiles). Start with [Flags.Dial].
 //
 // Any setting may contain a secret, even by mistake. Errors therefore name the flag, variable or
@@ -61,7 +61,7 @@ func (c Flags) Dial(inbox DefaultInbox, options ...nats.Option) (*nats.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	return c.connect(s, inbox, options)
+	return s.connect(c.withInbox(inbox, options))
 }
 
 // DialToAsk is like Dial, for callers that never use JetStream directly. It ignores a NATS context's
@@ -71,18 +71,24 @@ func (c Flags) DialToAsk(inbox DefaultInbox, options ...nats.Option) (*nats.Conn
 	if err != nil {
 		return nil, err
 	}
-	return c.connect(s, inbox, options)
+	return s.connect(c.withInbox(inbox, options))
 }
 
-func (c Flags) connect(s settings, inbox DefaultInbox, options []nats.Option) (*nats.Conn, error) {
-	base, err := s.options()
-	if err != nil {
+// Context connects with the settings of a NATS context alone, and ignores its JetStream settings. If
+// context is "", it uses $NATS_CONTEXT, and then the selected context.
+func Context(context string, options ...nats.Option) (*nats.Conn, error) {
+	s, name := settings{}, setting{context, "the argument"}
+	if context == "" {
+		name = setting{os.Getenv("NATS_CONTEXT"), "NATS_CONTEXT"}
+	}
+	if err := s.loadContext(name); err != nil {
 		return nil, err
 	}
-	servers, err := s["url"].servers()
-	if err != nil {
-		return nil, err
-	}
+	return s.connect(options)
+}
+
+// withInbox returns options, preceded by one that sets the default inbox prefix.
+func (c Flags) withInbox(inbox DefaultInbox, options []nats.Option) []nats.Option {
 	c = c.WithEnv()
 	// A NATS context's prefix belongs to its user, so it does not apply if --creds replaces that user.
 	setInbox := func(o *nats.Options) error {
@@ -91,7 +97,22 @@ func (c Flags) connect(s settings, inbox DefaultInbox, options []nats.Option) (*
 		}
 		return nil
 	}
-	return network.ConnectNATS(strings.Join(servers, ","), append(append(base, setInbox), options...)...)
+	return append([]nats.Option{setInbox}, options...)
+}
+
+func (s settings) connect(options []nats.Option) (*nats.Conn, error) {
+	if err := s.reject("set cert and key to the certificate's files", "windows_cert_store"); err != nil {
+		return nil, err
+	}
+	base, err := s.options()
+	if err != nil {
+		return nil, err
+	}
+	servers, err := s["url"].servers()
+	if err != nil {
+		return nil, err
+	}
+	return network.ConnectNATS(strings.Join(servers, ","), append(base, options...)...)
 }
 
 // Secret returns the contents of the user's credentials or nkey file. It returns nil if there is

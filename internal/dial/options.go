@@ -26,7 +26,7 @@ import (
 // name the setting. The methods in the list below return a nil option if their settings are absent.
 func (s settings) options() ([]nats.Option, error) {
 	var all []nats.Option
-	for _, build := range []func() (nats.Option, error){s.authOption, s.clientCertOption, s.rootCAOption, s.proxyOption} {
+	for _, build := range []func() (nats.Option, error){s.authOption, s.tokenOption, s.tlsOption, s.proxyOption} {
 		option, err := build()
 		if err != nil {
 			return nil, err
@@ -47,8 +47,8 @@ func (s settings) options() ([]nats.Option, error) {
 	return all, nil
 }
 
-// authOption returns the option that authenticates the connection. The order of precedence is user
-// (with a password, or as a token), credentials file, nkey, JWT, token. If the credentials come
+// authOption returns the option that identifies the user. The order of precedence is user
+// (with a password, or as a token), credentials file, nkey, JWT. If the credentials come
 // from the nsc tool and no server is set, authOption also sets s["url"] to the servers in the nsc
 // profile.
 func (s settings) authOption() (nats.Option, error) {
@@ -63,11 +63,11 @@ func (s settings) authOption() (nats.Option, error) {
 		}
 		creds, hasCreds = setting{p.Creds, nsc.source}, true
 	}
-	name, password, token := s["user"], s["password"], s["token"]
+	name, password := s["user"], s["password"]
 	switch {
 	// As in the nats CLI, NATS_USER without a password is a token.
 	case name.value != "" && password.value == "" && strings.HasPrefix(name.source, "NATS_"):
-		token = name
+		s["token"] = name
 	case name.value != "":
 		secret, err := password.resolve()
 		return nats.UserInfo(name.value, secret), err
@@ -78,10 +78,16 @@ func (s settings) authOption() (nats.Option, error) {
 	case s["user_jwt"].value != "":
 		return s.jwtOption()
 	}
-	if token.value == "" {
-		return nil, nil //nolint:nilnil // connect anonymously
+	return nil, nil //nolint:nilnil // no user
+}
+
+// tokenOption sends the token. As in the nats CLI, it does so in addition to a user's credentials,
+// because an auth callout may need both.
+func (s settings) tokenOption() (nats.Option, error) {
+	if s["token"].value == "" {
+		return nil, nil //nolint:nilnil // no token
 	}
-	secret, err := token.resolve()
+	secret, err := s["token"].resolve()
 	return nats.Token(secret), err
 }
 
@@ -99,22 +105,38 @@ func (s setting) resolve() (string, error) {
 // seed. If the credentials are in a file, the client rereads the file on every reconnect and so
 // picks up renewed ones.
 func (s setting) credsOption() (nats.Option, error) {
+	load := s.loadCreds
+	if s.path() == "" {
+		token, key, err := load()
+		load = func() (string, nkeys.KeyPair, error) { return token, key, err }
+	}
+	jwt := func() (string, error) {
+		token, _, err := load()
+		return token, err
+	}
+	sign := func(nonce []byte) ([]byte, error) {
+		_, key, err := load()
+		if err != nil {
+			return nil, err
+		}
+		return key.Sign(nonce)
+	}
+	_, err := jwt()
+	return nats.UserJWT(jwt, sign), err
+}
+
+func (s setting) loadCreds() (jwt string, key nkeys.KeyPair, err error) {
 	data, err := s.read()
 	if err != nil {
-		return nil, err
+		return "", nil, err
 	}
-	token, err := nkeys.ParseDecoratedJWT(data)
-	if err != nil || token == "" {
-		return nil, s.errorf("contains no user JWT; use a credentials file written by muster perms or nsc")
+	if jwt, err = nkeys.ParseDecoratedJWT(data); err != nil || jwt == "" {
+		return "", nil, s.errorf("contains no user JWT; use a credentials file written by muster perms or nsc")
 	}
-	key, err := nkeys.ParseDecoratedNKey(data)
-	if err != nil {
-		return nil, s.errorf("contains no user seed; use a credentials file written by muster perms or nsc")
+	if key, err = nkeys.ParseDecoratedNKey(data); err != nil {
+		return "", nil, s.errorf("contains no user seed; use a credentials file written by muster perms or nsc")
 	}
-	if path := s.path(); path != "" {
-		return nats.UserCredentials(path), nil
-	}
-	return nats.UserJWT(func() (string, error) { return token, nil }, key.Sign), nil
+	return jwt, key, nil
 }
 
 // nkeyOption authenticates with the nkey seed that the setting refers to.
@@ -156,45 +178,57 @@ func (s settings) jwtOption() (nats.Option, error) {
 	return nats.UserJWT(func() (string, error) { return token, nil }, sign), nil
 }
 
-// clientCertOption presents a TLS client certificate. It returns a nil option unless both the
-// certificate and its key are set.
-func (s settings) clientCertOption() (nats.Option, error) {
-	cert, key := s["cert"], s["key"]
-	if cert.value == "" || key.value == "" {
-		return nil, nil //nolint:nilnil // no client certificate
+// tlsOption sets the CA certificates that verify the servers, and a client certificate if both it and
+// its key are set. The client rereads the files on every reconnect.
+func (s settings) tlsOption() (nats.Option, error) {
+	var cert nats.TLSCertHandler
+	var roots nats.RootCAsHandler
+	if s["cert"].value != "" && s["key"].value != "" {
+		cert = s.loadClientCert
 	}
-	for _, field := range []setting{cert, key} {
-		if field.path() == "" {
-			return nil, field.errorf("must name a file")
-		}
-		if _, err := field.read(); err != nil {
-			return nil, err
-		}
+	if ca, ok := s["ca"]; ok {
+		roots = ca.loadRootCAs
 	}
-	if _, err := tls.LoadX509KeyPair(cert.path(), key.path()); err != nil {
-		// Keep the path out of the error, in case the user passed a secret in its place.
-		return nil, cert.errorf("and its key are not a valid key pair: %w", withoutPath(err))
-	}
-	return nats.ClientCert(cert.path(), key.path()), nil
-}
-
-// rootCAOption sets the CA certificates that verify the servers.
-func (s settings) rootCAOption() (nats.Option, error) {
-	field, ok := s["ca"]
-	if !ok {
+	if cert == nil && roots == nil {
 		return nil, nil //nolint:nilnil // use the system's CAs
 	}
-	if field.path() == "" {
-		return nil, field.errorf("must name a file")
+	option := nats.ClientTLSConfig(cert, roots)
+	return option, option(new(nats.Options)) // applying it loads the files
+}
+
+func (s settings) loadClientCert() (pair tls.Certificate, err error) {
+	cert, err := s["cert"].readPEM()
+	if err != nil {
+		return pair, err
 	}
-	data, err := field.read()
+	key, err := s["key"].readPEM()
+	if err != nil {
+		return pair, err
+	}
+	if pair, err = tls.X509KeyPair(cert, key); err != nil {
+		return pair, s["cert"].errorf("and its key are not a valid key pair: %w", err)
+	}
+	return pair, nil
+}
+
+func (s setting) loadRootCAs() (*x509.CertPool, error) {
+	data, err := s.readPEM()
 	if err != nil {
 		return nil, err
 	}
-	if !x509.NewCertPool().AppendCertsFromPEM(data) {
-		return nil, field.errorf("names a file that contains no PEM certificate")
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(data) {
+		return nil, s.errorf("names a file that contains no PEM certificate")
 	}
-	return nats.RootCAs(field.path()), nil
+	return pool, nil
+}
+
+// readPEM reads a certificate or its key. The nats CLI accepts only files for those.
+func (s setting) readPEM() ([]byte, error) {
+	if s.path() == "" {
+		return nil, s.errorf("must name a file")
+	}
+	return s.read()
 }
 
 // directDialer opens the connection to the SOCKS proxy. It uses package network, which tests can

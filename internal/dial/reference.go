@@ -6,9 +6,10 @@ import (
 	"os"
 	"os/exec"
 	"os/user"
-	"path/filepath"
 	"slices"
 	"strings"
+
+	"muster/internal/textfile"
 )
 
 // This file resolves NATS connection settings, such as credentials, whose value refers to data
@@ -29,8 +30,12 @@ func (s setting) path() string {
 	return expandPath(s.value)
 }
 
-// expandPath expands environment variables and a leading ~, as the nats CLI does.
+// expandPath expands environment variables and a leading ~, as the nats CLI does. That syntax has no
+// escape, so the path of an existing file is taken literally.
 func expandPath(path string) string {
+	if _, err := os.Stat(path); err == nil {
+		return path
+	}
 	path = os.ExpandEnv(path)
 	if rest, ok := strings.CutPrefix(path, "~"); ok {
 		if home := homeDir(); home != "" {
@@ -91,18 +96,11 @@ func (s setting) read() ([]byte, error) {
 	return nil, s.errorf("has an unsupported scheme; use a file path, file://, env://, nsc:// or data:;base64,DATA")
 }
 
-// readFile reads the file at path. The "path" may be a secret that was pasted by mistake, so the
-// error includes path only if it looks like a real one: it is absolute, and its parent directory
-// exists and is not "/".
+// readFile reads the text file at path.
 func (s setting) readFile(path string) ([]byte, error) {
-	data, err := os.ReadFile(path)
+	data, err := textfile.Read(path)
 	if err != nil {
-		if dir := filepath.Dir(path); len(dir) > 1 && filepath.IsAbs(dir) {
-			if _, e := os.Stat(dir); e == nil {
-				return nil, s.errorf("names a file that cannot be read: %s: %w", path, withoutPath(err))
-			}
-		}
-		return nil, s.errorf("names a file that cannot be read: %w", withoutPath(err))
+		return nil, s.errorf("names a file that cannot be read: %w", err)
 	}
 	return data, nil
 }

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"muster/internal/textfile"
 )
 
 // This file merges connection settings from flags, environment variables and a NATS context (one of
@@ -96,7 +98,7 @@ func (c Flags) settings() (settings, error) {
 		}
 	}
 	maps.Copy(s, overrides)
-	return s, s.reject("set cert and key to the certificate's files", "windows_cert_store")
+	return s, nil
 }
 
 // trim removes surrounding white space, such as a newline left by a file or template. It rejects a
@@ -138,7 +140,7 @@ func (s settings) loadContext(context setting) error {
 		}
 		config = filepath.Join(config, "nats")
 		if file == "" {
-			selected, err := os.ReadFile(filepath.Join(config, "context.txt"))
+			selected, err := textfile.Read(filepath.Join(config, "context.txt"))
 			if file = strings.TrimSpace(string(selected)); err != nil || file == "" {
 				return nil //nolint:nilerr // no context is selected
 			}
@@ -149,11 +151,11 @@ func (s settings) loadContext(context setting) error {
 		}
 		file = filepath.Join(config, "context", file+".json")
 	}
-	context.source += " names a NATS context that"
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return context.errorf("does not exist; list contexts with nats context ls")
+		return context.errorf("names a NATS context whose %w; list contexts with nats context ls", fs.ErrNotExist)
 	}
+	context.source += " names a NATS context that"
 	if err != nil {
 		return context.errorf("cannot be read: %w", withoutPath(err))
 	}
@@ -166,6 +168,7 @@ func (s settings) loadContext(context setting) error {
 		return context.errorf("is not valid JSON%s", at)
 	}
 	for field, value := range fields {
+		field = strings.ToLower(field) // as in the nats CLI, which decodes into a struct
 		entry := setting{source: fmt.Sprintf("field %s of the NATS context %s", field, strings.TrimSuffix(filepath.Base(file), ".json"))}
 		switch v := value.(type) {
 		case string:
@@ -183,24 +186,32 @@ func (s settings) loadContext(context setting) error {
 			s[field] = entry
 		}
 	}
-	if fields["muster"] != nil { // muster login wrote the context
-		s.findBeside(file, "nkey", "ca")
-	}
+	s.findBeside(file, "nkey", "creds", "ca", "cert", "key")
 	return nil
 }
 
-// findBeside replaces each of the fields that names a missing file by a file of the same name beside
-// the context, if there is one. A context then still works after it was copied to another machine.
+// findBeside replaces each of the fields that names an unreadable file by a file of the same name beside
+// the context, if there is one. A context then still works after it was copied with its files.
 func (s settings) findBeside(context string, fields ...string) {
 	for _, field := range fields {
 		entry := s[field]
-		beside := filepath.Join(filepath.Dir(context), filepath.Base(entry.path()))
-		_, besideErr := os.Stat(beside)
-		if _, err := os.Stat(entry.path()); entry.path() != "" && err != nil && besideErr == nil {
+		if entry.path() == "" || readable(entry.path()) {
+			continue
+		}
+		if beside := filepath.Join(filepath.Dir(context), filepath.Base(entry.path())); readable(beside) {
 			entry.value = beside
 			s[field] = entry
 		}
 	}
+}
+
+// readable reports whether file exists and may be read. It does not open a pipe, which could block.
+func readable(file string) bool {
+	info, err := os.Stat(file)
+	if err == nil && info.Mode().IsRegular() {
+		_, err = textfile.Read(file)
+	}
+	return err == nil
 }
 
 // withoutPath strips the path from a file error, because the path may be a misplaced secret.

@@ -1,6 +1,6 @@
-// Package textfile explains syntax errors in YAML and TOML files that are caused by characters
-// which are hard to see in an editor or were pasted by accident. Start with [Suspect]. Its messages
-// never quote the file's text, which may be secret.
+// Package textfile reads the small text files that people bring, such as tokens, keys and contexts,
+// however an editor or a shell saved them. Start with [Read]. [Suspect] explains syntax errors that
+// are caused by characters which are hard to see. No message quotes a file's text, which may be secret.
 package textfile
 
 import (

@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
+
+	"muster/internal/textfile"
 )
 
 // MaxText is the maximum size in bytes of the input to [FromText]. A longer input would exceed
@@ -46,65 +47,14 @@ func FromText(text []byte) ([]byte, error) {
 // whitespace holds the characters that JSON treats as whitespace.
 const whitespace = " \t\r\n"
 
-// encodings lists the encodings other than UTF-8 that can be detected, by their byte order mark or
-// by the zero bytes around the ASCII characters that start a JSON text. UTF-32 comes first, because
-// its little-endian mark starts with that of UTF-16.
-var encodings = []struct {
-	name     string
-	bom      string
-	matches  func(b []byte) bool // detects the encoding without a byte order mark; len(b) >= 4
-	highByte int                 // index of the high byte in a UTF-16 code unit; -1 if unsupported
-}{
-	{"UTF-32", "\xFF\xFE\x00\x00", func(b []byte) bool { return b[0] != 0 && b[1]|b[2]|b[3] == 0 }, -1},
-	{"UTF-32", "\x00\x00\xFE\xFF", func(b []byte) bool { return b[0]|b[1]|b[2] == 0 && b[3] != 0 }, -1},
-	{"UTF-16", "\xFF\xFE", func(b []byte) bool { return b[0] != 0 && b[1] == 0 && b[2] != 0 && b[3] == 0 }, 1},
-	{"UTF-16", "\xFE\xFF", func(b []byte) bool { return b[0] == 0 && b[1] != 0 && b[2] == 0 && b[3] != 0 }, 0},
-}
-
-// detectEncoding returns the name and highByte of text's entry in encodings, and the size of its
-// byte order mark. name is "" if the text appears to be UTF-8.
-func detectEncoding(text []byte) (name string, highByte, bomSize int) {
-	for _, e := range encodings {
-		if bytes.HasPrefix(text, []byte(e.bom)) {
-			return e.name, e.highByte, len(e.bom)
-		}
-	}
-	for _, e := range encodings {
-		if len(text) >= 4 && e.matches(text) {
-			return e.name, e.highByte, 0
-		}
-	}
-	return "", 0, 0
-}
-
 // UTF8 returns the contents of a text file as UTF-8 without a byte order mark, converting from
 // UTF-16 if necessary. It fails for UTF-32 and for malformed UTF-16.
 func UTF8(text []byte) ([]byte, error) {
-	name, highByte, bomSize := detectEncoding(text)
-	switch {
-	case name == "":
-		return bytes.TrimPrefix(text, byteOrderMark), nil
-	case highByte < 0:
-		return nil, fmt.Errorf("the text is in %s; save it as UTF-8", name)
-	case len(text)%2 != 0:
-		return nil, fmt.Errorf("the text is in %s and ends in the middle of a character", name)
+	out, err := textfile.Decode(text)
+	if errors.Is(err, textfile.ErrSurrogate) {
+		return nil, fmt.Errorf("%s: %w", formatPosition(out, len(out)), err)
 	}
-	text = text[bomSize:]
-	unit := func(i int) rune { return rune(text[i+highByte])<<8 | rune(text[i+1-highByte]) }
-	out := make([]byte, 0, len(text))
-	for i := 0; i < len(text); i += 2 {
-		r := unit(i)
-		if utf16.IsSurrogate(r) {
-			if i += 2; i < len(text) {
-				r = utf16.DecodeRune(r, unit(i))
-			}
-			if i >= len(text) || r == utf8.RuneError {
-				return nil, fmt.Errorf("%s: an unpaired %s surrogate", formatPosition(out, len(out)), name)
-			}
-		}
-		out = utf8.AppendRune(out, r)
-	}
-	return out, nil
+	return out, err
 }
 
 // notObjectMessage returns the error message for a text that is not a JSON object. text must not be
@@ -120,7 +70,7 @@ func notObjectMessage(text []byte) string {
 // WhatIs guesses the format of a non-empty text that does not begin like a JSON object. It returns
 // a hint for an error message, such as "this looks like YAML", or "" if it has no guess.
 func WhatIs(text []byte) string {
-	if name, _, _ := detectEncoding(text); name != "" {
+	if name := textfile.Encoding(text); name != "" {
 		return "this is in " + name
 	}
 	first, _ := utf8.DecodeRune(text)

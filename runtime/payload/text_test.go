@@ -8,6 +8,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/go-json-experiment/json/jsontext"
+
+	"muster/internal/textfile"
 )
 
 // utf16LE encodes s as little-endian UTF-16, as Windows does.
@@ -148,7 +150,7 @@ func FuzzBody(f *testing.F) {
 			}
 		}
 		refused := Decode(text, new(sample))
-		if name, _, _ := detectEncoding(text); refused == nil && name == "" {
+		if name := textfile.Encoding(text); refused == nil && name == "" {
 			t.Fatalf("the function would take it: %v", err)
 		}
 	})

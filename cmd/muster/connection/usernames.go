@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/muster/perms"
 	"muster/internal/dial"
+	"muster/internal/textfile"
 )
 
 // This file translates NATS users' public keys into readable names. Muster records the author of a
@@ -48,7 +49,7 @@ func (c Flags) Named() func(text string) string {
 func namesFromAccounts(dirs []string) map[string]string {
 	names := map[string]string{}
 	for _, dir := range dirs {
-		conf, _ := os.ReadFile(filepath.Join(dir, "accounts.conf")) // most directories have no such file
+		conf, _ := textfile.Read(filepath.Join(dir, "accounts.conf")) // most directories have no such file
 		for _, m := range keyWithName.FindAllStringSubmatch(string(conf), -1) {
 			names[m[1]] = m[2]
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"muster/cmd/muster/cli"
+	"muster/internal/textfile"
 )
 
 // Certs implements `muster certs`, which issues a TLS certificate for NATS servers from a private
@@ -79,7 +80,7 @@ func (c Certs) Run() error {
 // is no certificate yet.
 func (c Certs) defaultHosts() ([]string, error) {
 	file := filepath.Join(c.Dir, c.Name+".crt")
-	certPEM, err := os.ReadFile(file)
+	certPEM, err := textfile.Read(file)
 	if errors.Is(err, os.ErrNotExist) {
 		return []string{"localhost", "127.0.0.1", "::1"}, nil
 	}
@@ -111,7 +112,7 @@ func parseCert(certPEM []byte) (*x509.Certificate, error) {
 // loadOrCreateCA returns the CA's certificate and key from c.Dir, and creates them if neither
 // exists.
 func (c Certs) loadOrCreateCA(now time.Time) (*x509.Certificate, *ecdsa.PrivateKey, error) {
-	certPEM, err := os.ReadFile(filepath.Join(c.Dir, "ca.crt"))
+	certPEM, err := textfile.Read(filepath.Join(c.Dir, "ca.crt"))
 	if errors.Is(err, os.ErrNotExist) {
 		if exists(filepath.Join(c.Dir, "ca.key")) { // do not overwrite the key: clients and servers may still trust its CA
 			return nil, nil, cli.Exit(cli.Usage, fmt.Errorf("%s has ca.key but no ca.crt; restore ca.crt from a server or client, or move ca.key away to create a new CA, which existing servers and clients will not trust", c.Dir))
@@ -129,7 +130,7 @@ func (c Certs) loadOrCreateCA(now time.Time) (*x509.Certificate, *ecdsa.PrivateK
 	if err != nil {
 		return nil, nil, fmt.Errorf("read the CA certificate: %w", err)
 	}
-	keyPEM, err := os.ReadFile(filepath.Join(c.Dir, "ca.key"))
+	keyPEM, err := textfile.Read(filepath.Join(c.Dir, "ca.key"))
 	if err != nil {
 		return nil, nil, fmt.Errorf("read the CA key: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/internal/role"
 	"muster/internal/custom"
+	"muster/internal/textfile"
 )
 
 // grantsFile is the file in --out that lists the custom functions, each with its grants. Later runs
@@ -21,7 +22,7 @@ const grantsFile = "functions.grants"
 func (c Command) loadGrants(roles []role.Role) (map[string]custom.Grants, error) {
 	all, file := map[string]custom.Grants{}, filepath.Join(c.Out, grantsFile)
 	if c.Out != "" {
-		text, err := os.ReadFile(file)
+		text, err := textfile.Read(file)
 		if err == nil {
 			err = json.Unmarshal(text, &all)
 		}

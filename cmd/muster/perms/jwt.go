@@ -19,6 +19,7 @@ import (
 	"muster/cmd/muster/functions"
 	"muster/cmd/muster/internal/role"
 	"muster/internal/custom"
+	"muster/internal/textfile"
 	"muster/runtime"
 )
 
@@ -162,7 +163,7 @@ func openAuthority(dir string, grants map[string]custom.Grants) (a authority, er
 // elsewhere, and the result has a nil KeyPair. No new key is generated then, because existing users
 // depend on the old one.
 func loadOrCreateAccountKey(file string) (keyPair, error) {
-	if data, err := os.ReadFile(file + publicSuffix); err == nil && !exists(file+seedSuffix) {
+	if data, err := textfile.Read(file + publicSuffix); err == nil && !exists(file+seedSuffix) {
 		return keyPair{public: string(bytes.TrimSpace(data))}, nil
 	}
 	key, err := loadOrCreateKey(file+seedSuffix, nkeys.CreateAccount)
@@ -175,7 +176,7 @@ func loadOrCreateAccountKey(file string) (keyPair, error) {
 // loadOrCreateOperatorJWT reads the operator's JWT from file, or signs a new one and saves it
 // there.
 func (a authority) loadOrCreateOperatorJWT(file string) (string, error) {
-	if token, err := os.ReadFile(file); err == nil {
+	if token, err := textfile.Read(file); err == nil {
 		return string(bytes.TrimSpace(token)), nil
 	}
 	c := jwt.NewOperatorClaims(a.operator.public)
@@ -192,7 +193,7 @@ func (a authority) loadOrCreateOperatorJWT(file string) (string, error) {
 func openSigningKeys(dir string, grants map[string]custom.Grants) (authority, error) {
 	a := authority{accounts: map[string]keyPair{}, signing: map[string]keyPair{}}
 	for account, file := range accountFiles {
-		if public, err := os.ReadFile(filepath.Join(dir, file+publicSuffix)); err == nil {
+		if public, err := textfile.Read(filepath.Join(dir, file+publicSuffix)); err == nil {
 			a.accounts[account] = keyPair{public: string(bytes.TrimSpace(public))}
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"github.com/nats-io/nkeys"
+
+	"muster/internal/textfile"
 )
 
 // seedSuffix is the extension of a file that holds a private NATS key (an nkey seed).
@@ -22,7 +24,7 @@ type keyPair struct {
 // loadOrCreateKey reads the key in file. If the file does not exist, it first generates a key with
 // create and saves it there.
 func loadOrCreateKey(file string, create func() (nkeys.KeyPair, error)) (key keyPair, err error) {
-	seed, err := os.ReadFile(file)
+	seed, err := textfile.Read(file)
 	if errors.Is(err, os.ErrNotExist) {
 		if seed, err = createKeyFile(file, create); err != nil {
 			return key, err

@@ -22,6 +22,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/internal/role"
+	"muster/internal/textfile"
 )
 
 // Command implements `muster perms`. It supports two formats: "conf" lists every user in the server
@@ -159,7 +160,7 @@ func (c Command) checkFormat() error {
 // readAccountsConf returns the contents of accounts.conf in --out, or "" if the file does not
 // exist.
 func (c Command) readAccountsConf() (string, error) {
-	conf, err := os.ReadFile(filepath.Join(c.Out, "accounts.conf"))
+	conf, err := textfile.Read(filepath.Join(c.Out, "accounts.conf"))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return "", fmt.Errorf("read accounts.conf in --out: %w", err)
 	}
@@ -198,7 +199,7 @@ func (c Command) withExistingServers(contextFile string) Command {
 	siblings, _ := filepath.Glob(filepath.Join(c.Out, "*.json"))
 	for _, file := range append([]string{contextFile}, siblings...) {
 		var existing natscontext.Settings
-		if b, err := os.ReadFile(file); err == nil && json.Unmarshal(b, &existing) == nil && existing.URL != "" {
+		if b, err := textfile.Read(file); err == nil && json.Unmarshal(b, &existing) == nil && existing.URL != "" {
 			c.URL, c.TLSCA = existing.URL, cmp.Or(c.TLSCA, existing.CA)
 			return c
 		}

@@ -23,7 +23,7 @@ var libraryModules = strings.Fields(`
 	github.com/nats-io/nats.go github.com/nats-io/nkeys github.com/nats-io/nuid
 	github.com/pb33f/ordered-map/v2 github.com/prometheus/client_golang
 	github.com/prometheus/client_model github.com/prometheus/common github.com/prometheus/procfs
-	github.com/synadia-io/orbit.go/jetstreamext github.com/synadia-io/orbit.go/natscontext
+	github.com/synadia-io/orbit.go/jetstreamext
 	github.com/synadia-io/orbit.go/natsext go.yaml.in/yaml/v4 golang.org/x/crypto golang.org/x/net
 	golang.org/x/sync golang.org/x/sys google.golang.org/protobuf`)
 
