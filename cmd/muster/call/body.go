@@ -10,8 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"golang.org/x/term"
-
 	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/screen"
@@ -22,30 +20,6 @@ import (
 )
 
 // This file reads a request body from the file given with -f.
-
-// bgpKeys is the --bgp-key flag. A rack file (the TOML description of a rack's servers and network)
-// refers to BGP authentication keys by id, and this flag supplies the secret for each id.
-type bgpKeys struct {
-	BGPKey rawValues `name:"bgp-key" placeholder:"ID=@FILE" help:"Read a BGP key that the rack file (-f) refers to. Repeat for each key."`
-}
-
-// read returns the keys by id. Its errors never quote a malformed flag value, because the user may
-// have passed the secret itself instead of @FILE.
-func (k bgpKeys) read(ctx context.Context, stdin io.Reader) (map[string]string, error) {
-	keys := map[string]string{}
-	for _, value := range k.BGPKey.values {
-		id, file, ok := strings.Cut(value, "=@")
-		if _, duplicate := keys[id]; !ok || duplicate {
-			return nil, usageErrorf("--bgp-key must be ID=@FILE, once for each ID")
-		}
-		key, err := readUpTo(ctx, file, stdin, runtime.MaxText)
-		if err != nil {
-			return nil, usageErrorf("--bgp-key: %w", err)
-		}
-		keys[id] = strings.TrimRight(string(key), "\r\n")
-	}
-	return keys, nil
-}
 
 // bodySource describes the file that a request body is read from.
 type bodySource struct {
@@ -73,7 +47,7 @@ func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller) (
 	if err != nil {
 		return nil, cli.Exit(cli.Usage, err)
 	}
-	keys, err := s.keys.read(ctx, std.In)
+	keys, err := s.keys.read(ctx, std)
 	if err != nil {
 		return nil, err
 	}
@@ -96,37 +70,6 @@ func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller) (
 		return nil, cli.Exit(code, fileError{displayFileName(file), e})
 	}
 	return nil, cli.Exit(code, fmt.Errorf("%s: %w", displayFileName(file), err))
-}
-
-// readRaw reads a body that is not JSON, which is a secret, from file or else from standard input. A
-// terminal does not echo it.
-func readRaw(ctx context.Context, std cli.Streams, file *string) ([]byte, error) {
-	name := *cmp.Or(file, new("-"))
-	if name == "" {
-		return nil, usageErrorf("-f is empty; check for an unset shell variable")
-	}
-	if in, ok := std.In.(*os.File); ok && name == "-" && term.IsTerminal(int(in.Fd())) {
-		state, err := term.MakeRaw(int(in.Fd())) // so that Ctrl-C ends the read, and the terminal is restored
-		if err != nil {
-			return nil, err
-		}
-		defer term.Restore(int(in.Fd()), state) //nolint:errcheck // nothing else can be done
-		line, err := term.NewTerminal(struct {
-			io.Reader
-			io.Writer
-		}{in, std.Err}, "").ReadPassword("Value (not shown): ")
-		if err != nil {
-			return nil, cli.Exit(cli.Interrupted, errors.New("interrupted; nothing was sent"))
-		}
-		return []byte(line), nil
-	}
-	value, err := readUpTo(ctx, name, std.In, wire.SecretMax)
-	if err != nil {
-		return nil, cli.Exit(cli.Usage, err)
-	} else if len(value) > wire.SecretMax {
-		return nil, cli.Exit(cli.Refused, fmt.Errorf("%s has more than %d bytes, which is the limit", displayFileName(name), wire.SecretMax))
-	}
-	return value, nil
 }
 
 // translateRackError rewrites an error reply to use the field names of the TOML rack file, if the

@@ -30,7 +30,7 @@ import (
 // Command is the command `muster call`, which sends one request exactly as written.
 type Command struct {
 	connection.Flags
-	Subject string        `arg:"" help:"Function, op and names, as in declare.set.h1.atlas. The \"muster.\" prefix is optional."`
+	Subject string        `arg:"" confidential:"put the body in single quotes, or read it from a file with -f" help:"Function, op and names, as in declare.set.h1.atlas. The \"muster.\" prefix is optional."`
 	Body    string        `arg:"" optional:"" help:"Request body: a JSON object, in single quotes for the shell. The default is {}."`
 	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a file, or from standard input with -."`
 	Timeout time.Duration `default:"15s" help:"Deadline for the request and its retries, at most 60s."`
@@ -130,7 +130,9 @@ func (c Command) readBody(ctx context.Context, std cli.Streams, subject string, 
 		return nil, usageErrorf("pass either a body argument or -f, not both")
 	}
 	src := bodySource{file: c.File, keys: c.bgpKeys}
-	if _, op, ids := findOp(subject); op != nil {
+	if _, op, ids := findOp(subject); op != nil && op.TakesRaw() && c.BGPKey.values == nil {
+		return readRaw(ctx, std, c.File)
+	} else if op != nil {
 		src.formats, src.ids = op.Command.Formats, ids
 	}
 	return src.read(ctx, std, client)
@@ -157,6 +159,9 @@ func findOp(subject string) (function string, op *spec.Op, ids []string) {
 func checkSubject(subject string) error {
 	for i, token := range strings.Split(subject, ".") {
 		if i > 0 && !wire.ValidName(token) {
+			if strings.HasPrefix(subject, wire.Subject(wire.Secret, "")) {
+				token = "[hidden]" // it may be NAME=VALUE
+			}
 			return fmt.Errorf("invalid name %q in the subject: it must match %s", token, wire.NamePattern)
 		}
 	}

@@ -42,7 +42,11 @@ func Ops(fns []spec.Function) kong.Option {
 			}
 			help := sentence(fn.Description + ": " + strings.Join(names, ", "))
 			// The tag cli.Folded leaves the subcommands out of the top-level help.
-			if err := kong.DynamicCommand(fn.Name, help, "Functions (each op is a subcommand):", group.Interface(), cli.Folded+`:""`).Apply(k); err != nil {
+			tags := []string{cli.Folded + `:""`}
+			if fn.Name == wire.Secret {
+				tags = append(tags, `confidential:"muster secret set NAME reads the value from standard input, or from a file with -f"`)
+			}
+			if err := kong.DynamicCommand(fn.Name, help, "Functions (each op is a subcommand):", group.Interface(), tags...).Apply(k); err != nil {
 				return err
 			}
 		}
@@ -200,7 +204,7 @@ func (c *opCommand) Help() string {
 		fmt.Fprintf(&b, "    %s\n", strings.TrimSpace(fmt.Sprintf("muster %s %s %s", c.function, c.aliases.display(c.op.Name), e)))
 	}
 	if c.op.TakesRaw() {
-		b.WriteString("\nThe value is read byte for byte from standard input, or from the file given with -f.\n")
+		b.WriteString("\nThe value is read byte for byte from standard input, or from the file given with -f. On a terminal, type or paste it at the prompt. A blank value is refused.\n")
 	}
 	if formats := slices.Sorted(maps.Keys(c.op.Command.Formats)); len(formats) > 0 {
 		fmt.Fprintf(&b, "\n-f also accepts a file whose name ends in %s.\n", strings.Join(formats, " or "))

@@ -161,6 +161,9 @@ func (c *opCommand) subjectNames() (ids []string, err error) {
 // address a different subject.
 func checkName(kind, name string) error {
 	if !wire.ValidName(name) {
+		if kind == wire.Secret {
+			name = "[hidden]" // it may be the value, or NAME=VALUE
+		}
 		return cli.Exit(cli.Refused, fmt.Errorf("invalid %s name %.80q: it must match %s", kind, name, wire.NamePattern))
 	}
 	return nil

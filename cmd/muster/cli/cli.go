@@ -70,7 +70,7 @@ func Run(ctx context.Context, grammar any, args []string, std Streams, options .
 		return helpExitCode
 	}
 	if err != nil {
-		fmt.Fprintf(std.Err, "muster: %s\nSee: %s --help\n", usageText(err), commandPath(err))
+		fmt.Fprintf(std.Err, "muster: %s\nSee: %s --help\n", hideArgument(usageText(err), err), commandPath(err))
 		return Usage
 	}
 	// Warn about string flags that were given with an empty value. The tag emptyok marks flags that
