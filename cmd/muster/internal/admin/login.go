@@ -13,14 +13,16 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/internal/enrol"
+	"muster/cmd/muster/internal/prompt"
 	"muster/cmd/muster/internal/role"
 	"muster/cmd/muster/internal/users"
+	"muster/internal/textfile"
 	"muster/runtime/disk"
 )
 
 // Login is the command `muster login`.
 type Login struct {
-	Token string `arg:"" optional:"" help:"Token from muster user add, or - to read it from standard input. Defaults to $$MUSTER_TOKEN."`
+	Token string `arg:"" optional:"" confidential:"give the token as one word, or - to read it from standard input" help:"Token from muster user add, or - to read it from standard input. Defaults to $$MUSTER_TOKEN."`
 	Out   string `placeholder:"FILE.json" help:"Write the context to this file, with the key and the CA beside it, and do not select it."`
 }
 
@@ -31,8 +33,10 @@ func (Login) Help() string {
 
 // Run enrols the token's user.
 func (c Login) Run(ctx context.Context, std cli.Streams) error {
-	token, r, err := c.readToken(std.In)
-	if err != nil {
+	token, r, err := c.readToken(ctx, std)
+	if _, hasCode := errors.AsType[*cli.Ended](err); hasCode {
+		return err
+	} else if err != nil {
 		return cli.Exit(cli.Usage, err)
 	}
 	if c.Out == "" && (r.Kind == role.Hive || r.Kind == role.Sled) {
@@ -49,6 +53,9 @@ func (c Login) Run(ctx context.Context, std cli.Streams) error {
 		file = filepath.Join(file, "context", name+".json")
 	} else if filepath.Ext(file) != ".json" {
 		return cli.Exit(cli.Usage, errors.New("--out must end in .json, or the nats tool takes it for a context's name"))
+	}
+	if err := enrol.CheckFile(file); err != nil {
+		return cli.Exit(cli.Usage, fmt.Errorf("%w; choose another file with --out", err))
 	}
 	switch saved, err := enrol.Load(file); {
 	case err != nil:
@@ -70,15 +77,15 @@ func (c Login) Run(ctx context.Context, std cli.Streams) error {
 	return selectContext(std.Out, filepath.Dir(filepath.Dir(file)), name, r)
 }
 
-func (c Login) readToken(stdin io.Reader) (token users.Token, r role.Role, err error) {
+func (c Login) readToken(ctx context.Context, std cli.Streams) (token users.Token, r role.Role, err error) {
 	text := cmp.Or(c.Token, os.Getenv(enrol.TokenVariable))
 	switch text {
 	case "":
 		return token, r, errors.New("give a token from muster user add")
 	case "-":
-		data, err := io.ReadAll(io.LimitReader(stdin, 64<<10))
+		data, err := readInput(ctx, std)
 		if err != nil {
-			return token, r, fmt.Errorf("read the token: %w", err)
+			return token, r, err
 		}
 		text = string(data)
 	}
@@ -90,6 +97,22 @@ func (c Login) readToken(stdin io.Reader) (token users.Token, r role.Role, err e
 	}
 	r, err = role.Parse(token.Role)
 	return token, r, err
+}
+
+// readInput reads a token from standard input. On a terminal, it prompts without echo.
+func readInput(ctx context.Context, std cli.Streams) ([]byte, error) {
+	const limit = 64 << 10
+	if prompt.IsTerminal(std.In) {
+		return prompt.Secret(ctx, std, "Token", limit)
+	}
+	data, err := io.ReadAll(io.LimitReader(std.In, limit))
+	if err == nil {
+		data, err = textfile.Decode(data)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the token: %w", err)
+	}
+	return data, nil
 }
 
 // natsConfigDir returns the directory of the nats tool's configuration.
@@ -107,7 +130,7 @@ func natsConfigDir() (string, error) {
 // selectContext does what `nats context select` does.
 func selectContext(out io.Writer, configDir, name string, r role.Role) error {
 	file := filepath.Join(configDir, "context.txt")
-	previous, _ := os.ReadFile(file) // there may be none
+	previous, _ := textfile.Read(file) // there may be none
 	if err := disk.Replace(file, []byte(name)); err != nil {
 		return fmt.Errorf("select the context %s: %w", name, err)
 	}

@@ -19,6 +19,7 @@ import (
 	"muster/cmd/muster/internal/role"
 	"muster/cmd/muster/internal/users"
 	"muster/internal/ctxtime"
+	"muster/internal/textfile"
 	"muster/runtime/disk"
 	"muster/wire"
 )
@@ -30,8 +31,8 @@ const TokenVariable = "MUSTER_TOKEN"
 
 // Flags give a token to `muster hive` and `muster sled`.
 type Flags struct {
-	Token     string `xor:"token" placeholder:"TOKEN" help:"Token from muster user add, with which to enrol. The user is saved in --store, so later starts need no token. Defaults to $$MUSTER_TOKEN."`
-	TokenFile string `xor:"token" placeholder:"FILE" help:"File that holds the token. It may be deleted once the user is saved."`
+	Token     string `xor:"token" confidential:"give the token as one word, or use --token-file" placeholder:"TOKEN" help:"Token from muster user add, with which to enrol. The user is saved in --store, so later starts need no token. Defaults to $$MUSTER_TOKEN."`
+	TokenFile string `xor:"token" placeholder:"FILE" help:"File that holds the token. It may be deleted or overwritten once the user is saved."`
 }
 
 // Daemon describes the process that needs an identity.
@@ -60,7 +61,10 @@ func (f *Flags) Identity(ctx context.Context, d Daemon) (*Identity, error) {
 			return nil, cli.Exit(cli.Usage, err)
 		}
 	}
-	token, err := f.read(saved != nil)
+	token, err := f.read()
+	if saved != nil && d.matches(saved.Role) {
+		token, err = f.ignoreUnusable(d, saved, token, err), nil
+	}
 	switch {
 	case err != nil:
 	case token != nil && d.Store == "":
@@ -82,32 +86,54 @@ func (f *Flags) Identity(ctx context.Context, d Daemon) (*Identity, error) {
 }
 
 // read returns the token, or nil if there is none. It removes the token from the environment, so
-// that no agent or hook inherits it. An enrolled daemon tolerates a deleted token file.
-func (f *Flags) read(isEnrolled bool) (*users.Token, error) {
+// that no agent or hook inherits it.
+func (f *Flags) read() (*users.Token, error) {
 	if f == nil {
 		return nil, nil //nolint:nilnil // no token
 	}
 	source, text := "--token", f.Token
+	if text == "" {
+		source, text = TokenVariable, os.Getenv(TokenVariable)
+	}
+	if err := os.Unsetenv(TokenVariable); err != nil {
+		return nil, err
+	}
+	text = strings.Clone(text) // the original may be the memory that scrubToken overwrites
+	scrubToken(text)
 	if f.TokenFile != "" {
-		data, err := os.ReadFile(f.TokenFile)
-		if err != nil && (!isEnrolled || !errors.Is(err, fs.ErrNotExist)) {
+		data, err := textfile.Read(f.TokenFile)
+		if err != nil {
 			return nil, fmt.Errorf("--token-file: %w", err)
-		} else if len(data) == 0 && !isEnrolled {
-			return nil, errors.New("--token-file: the file is empty")
+		} else if len(data) == 0 {
+			return nil, errEmptyFile
 		}
 		source, text = "--token-file", string(data)
 	} else if text == "" {
-		source, text = TokenVariable, os.Getenv(TokenVariable)
-	}
-	if err := os.Unsetenv(TokenVariable); err != nil || text == "" {
-		return nil, err
+		return nil, nil //nolint:nilnil // no token
 	}
 	token, err := users.ParseToken(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", source, err)
 	}
-	scrubToken(strings.Clone(text)) // text may be the memory that is overwritten
 	return &token, nil
+}
+
+var errEmptyFile = errors.New("--token-file: the file is empty")
+
+// ignoreUnusable returns the token that read returned with err, or nil if the daemon cannot use it. An
+// enrolled daemon needs no token, so it must start whatever has become of the file or variable. Only
+// another machine's token in --token is passed on to be refused, because --store is then likely wrong.
+func (f *Flags) ignoreUnusable(d Daemon, saved *Identity, token *users.Token, err error) *users.Token {
+	if token != nil && f.Token == "" {
+		_, err = d.roleFor(*token, saved)
+	}
+	if err == nil {
+		return token
+	}
+	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errEmptyFile) {
+		d.Log.Warn("ignoring the token; using the saved user", "user", saved.Role.String(), "cause", err)
+	}
+	return nil
 }
 
 // matches reports whether r has the daemon's kind and every name that its flags give.

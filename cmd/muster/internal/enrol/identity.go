@@ -4,19 +4,22 @@
 package enrol
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 
 	"github.com/nats-io/nkeys"
 
+	"muster/cmd/muster/internal/pki"
 	"muster/cmd/muster/internal/role"
 	"muster/cmd/muster/internal/users"
+	"muster/internal/textfile"
 	"muster/runtime/disk"
 )
 
@@ -47,14 +50,17 @@ func caFile(context string) string  { return strings.TrimSuffix(context, ".json"
 
 // Load reads the identity in a context file. It returns nil if the file does not exist.
 func Load(file string) (*Identity, error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil //nolint:nilnil // not enrolled
 	} else if err != nil {
 		return nil, err
 	}
 	var c contextFile
-	if err = json.Unmarshal(text, &c); err == nil {
+	if err = json.Unmarshal(text, &c); err == nil && c.Muster.Role == "" {
+		err = c.rebuild(file)
+	}
+	if err == nil {
 		c.Muster.Identity.Role, err = role.Parse(c.Muster.Role)
 	}
 	if err != nil {
@@ -64,8 +70,44 @@ func Load(file string) (*Identity, error) {
 	return &c.Muster.Identity, nil
 }
 
+// rebuild derives the field Muster from the others, because the nats tool drops it when it edits a
+// context. It fails for a context that is not from Muster.
+func (c *contextFile) rebuild(file string) error {
+	ca, err := textfile.Read(caFile(file))
+	if err == nil {
+		c.Muster.Pin, err = pki.ParsePin(ca)
+	}
+	if err != nil || filepath.Base(c.NKey) != filepath.Base(keyFile(file)) {
+		return errors.Join(err, errors.New("the key or CA is not from Muster"))
+	}
+	for url := range strings.SplitSeq(c.URL, ",") {
+		c.Muster.Nodes = append(c.Muster.Nodes, strings.TrimSpace(url[strings.LastIndexByte(url, '/')+1:]))
+	}
+	r, err := role.ParseInbox(c.InboxPrefix)
+	c.Muster.Role = r.String()
+	return err
+}
+
+// CheckFile returns an error if a context that is saved as file would not work in the nats tool, or
+// would overwrite an unrelated certificate.
+func CheckFile(file string) error {
+	abs, err := filepath.Abs(file)
+	if err != nil {
+		return err
+	} else if os.ExpandEnv(abs) != abs {
+		return fmt.Errorf("the nats tool would take the $ in %s for a variable", abs)
+	}
+	ca, err := textfile.Read(caFile(file))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if _, err := pki.ParsePin(ca); err != nil {
+		return fmt.Errorf("the cluster's CA would overwrite %s", caFile(file))
+	}
+	return nil
+}
+
 // Save writes the context, unless it is up to date. The context holds absolute paths, so it must be
-// saved again after its directory has moved.
+// saved again after its directory has moved. Settings that were added to it, such as a proxy, are kept.
 func (id Identity) Save() error {
 	file, err := filepath.Abs(id.File)
 	if err != nil {
@@ -73,15 +115,25 @@ func (id Identity) Save() error {
 	}
 	c := contextFile{Description: "muster " + id.Role.User(), URL: id.URL(), NKey: keyFile(file), CA: caFile(file), InboxPrefix: id.Role.Inbox()}
 	c.Muster.Role, c.Muster.Identity = id.Role.String(), id
-	text, err := json.MarshalIndent(c, "", "  ")
+	text, err := json.Marshal(c)
 	if err != nil {
 		return err
 	}
-	text = append(text, '\n')
-	if old, err := os.ReadFile(file); err == nil && bytes.Equal(old, text) {
-		return nil
+	var old, fields map[string]any
+	if saved, err := textfile.Read(file); err == nil {
+		_ = json.Unmarshal(saved, &old) // a damaged context is replaced
 	}
-	return disk.Replace(file, text)
+	fields = maps.Clone(old)
+	maps.DeleteFunc(fields, func(name string, value any) bool { // these would take precedence over the key
+		return value != "" && (name == "user" || name == "creds" || name == "nsc")
+	})
+	if err := json.Unmarshal(text, &fields); err != nil || reflect.DeepEqual(old, fields) {
+		return err
+	}
+	if text, err = json.MarshalIndent(fields, "", "  "); err != nil {
+		return err
+	}
+	return disk.Replace(file, append(text, '\n'))
 }
 
 // SaveWithCA writes the CA's certificate, unless it is there already, and then the context.
@@ -115,7 +167,7 @@ func NewKey() (k Key, err error) {
 
 // LoadKey returns the key of a context. It calls ReplaceKey if there is none yet.
 func LoadKey(context string) (k Key, err error) {
-	seed, err := os.ReadFile(keyFile(context))
+	seed, err := textfile.Read(keyFile(context))
 	if errors.Is(err, fs.ErrNotExist) {
 		return ReplaceKey(context)
 	} else if err != nil {

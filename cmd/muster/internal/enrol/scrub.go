@@ -7,10 +7,16 @@ import (
 	"strings"
 )
 
+// minScrubbed is below the length of any token. A shorter text could also be part of another argument.
+const minScrubbed = 64
+
 // scrubToken overwrites a token in this process's initial arguments and environment. Linux shows
 // those under /proc for as long as the process runs, so an agent could otherwise read a token that
 // enrols further hosts. On other systems it does nothing.
 func scrubToken(token string) {
+	if len(token) < minScrubbed {
+		return
+	}
 	stat, err := os.ReadFile("/proc/self/stat")
 	if err != nil {
 		return

@@ -14,6 +14,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/internal/pki"
+	"muster/internal/textfile"
 	"muster/runtime/disk"
 )
 
@@ -169,7 +170,7 @@ func (s *store) chooseSecret(c Config, hasData bool) (secret pki.Secret, err err
 	if file == "" {
 		source, file = "the store's secret", s.path(secretFile)
 	}
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	switch isNew := errors.Is(err, fs.ErrNotExist) && c.SecretFile == "" && !hasData; {
 	case isNew && len(c.All) > 1:
 		return secret, errors.New("--peers needs --secret-file, with the same secret on every node; create one with: muster server keygen > secret")

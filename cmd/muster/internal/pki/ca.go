@@ -26,6 +26,8 @@ type CA struct {
 	key  *ecdsa.PrivateKey
 }
 
+const caName = "Muster cluster CA"
+
 // CA returns the secret's CA. Its key, subject and validity depend only on the secret, so the CA
 // certificates that different nodes derive are interchangeable.
 func (s Secret) CA() (*CA, error) {
@@ -38,7 +40,7 @@ func (s Secret) CA() (*CA, error) {
 		key, _ = ecdsa.ParseRawPrivateKey(elliptic.P256(), scalar) // about one value in 2³² is out of range
 	}
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "Muster cluster CA"},
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: caName},
 		NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), // RFC 5280: no expiry
 		KeyUsage: x509.KeyUsageCertSign, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
 	}
@@ -68,6 +70,16 @@ type Pin string
 func pinOf(cert *x509.Certificate) Pin {
 	sum := sha256.Sum256(cert.RawSubjectPublicKeyInfo)
 	return Pin(hex.EncodeToString(sum[:]))
+}
+
+// ParsePin returns the pin of a certificate from [CA.PEM].
+func ParsePin(text []byte) (Pin, error) {
+	if block, _ := pem.Decode(text); block != nil {
+		if cert, err := x509.ParseCertificate(block.Bytes); err == nil && cert.Subject.CommonName == caName {
+			return pinOf(cert), nil
+		}
+	}
+	return "", errors.New("this is not the certificate of a cluster's CA")
 }
 
 // ErrWrongPin means that a server's certificate is not from the pinned CA.

@@ -6,10 +6,12 @@
 package pki
 
 import (
-	"bytes"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
+	"strings"
+
+	"muster/internal/textfile"
 )
 
 // Secret is the one secret that all nodes of a cluster share.
@@ -27,12 +29,14 @@ func NewSecret() (s Secret) {
 // Text returns the contents of a secret file.
 func (s Secret) Text() []byte { return []byte(secretPrefix + hex.EncodeToString(s[:]) + "\n") }
 
-// ParseSecret reverses [Secret.Text]. It ignores surrounding white space and a byte order mark.
+// ParseSecret reverses [Secret.Text]. It ignores what [textfile.Word] drops.
 func ParseSecret(text []byte) (s Secret, err error) {
-	digits, hasPrefix := bytes.CutPrefix(bytes.Trim(text, "\ufeff \t\r\n"), []byte(secretPrefix))
-	decoded, err := hex.DecodeString(string(digits))
-	if !hasPrefix || err != nil || len(decoded) != len(s) {
-		return s, errors.New("the file does not hold a secret from muster server keygen")
+	digits, hasPrefix := strings.CutPrefix(textfile.Word(string(text)), secretPrefix)
+	decoded, err := hex.DecodeString(digits)
+	if !hasPrefix {
+		return s, errors.New("the file does not hold a secret from muster server keygen, or has other text before it")
+	} else if err != nil || len(decoded) != len(s) {
+		return s, errors.New("the secret is incomplete, or has other text after it; copy the file again")
 	}
 	return Secret(decoded), nil
 }

@@ -116,6 +116,19 @@ func (r Role) Inbox() string {
 	return wire.Inbox(r.User())
 }
 
+// ParseInbox reverses [Role.Inbox].
+func ParseInbox(prefix string) (Role, error) {
+	parts := strings.Split(prefix, ".")
+	for i := range parts {
+		for _, kind := range []string{parts[i], Function} {
+			if r, err := newRole(append([]string{kind}, parts[i+1:]...)); err == nil && r.Inbox() == prefix {
+				return r, nil
+			}
+		}
+	}
+	return Role{}, errors.New("no role has this inbox prefix")
+}
+
 // functions returns the function definitions from which the role's permissions are derived, or nil
 // if the role has none. A hive or sled has its own definition, which includes its name.
 func (r Role) functions() []runtime.Function {

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"muster/cmd/muster/internal/pki"
+	"muster/internal/textfile"
 )
 
 // Token is everything that a host or person needs to enrol. Only its holder has the secret; the
@@ -57,14 +58,19 @@ func (t Token) Text() string {
 	return tokenPrefix + tokenEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b)))
 }
 
-// ParseToken reverses [Token.Text]. It ignores a byte order mark and all white space, so a token
-// survives being wrapped in an email. Its errors do not quote text.
+// ParseToken reverses [Token.Text]. It ignores what [textfile.Word] drops, so a token survives being
+// quoted, or wrapped in an email. Its errors do not quote text.
 func ParseToken(text string) (t Token, err error) {
-	encoded, hasPrefix := strings.CutPrefix(strings.Join(strings.Fields(strings.TrimPrefix(text, "\ufeff")), ""), tokenPrefix)
-	if !hasPrefix || strings.HasPrefix(encoded, "secret_") {
-		return t, errors.New("this is not a token from muster user add")
+	before, encoded, hasPrefix := strings.Cut(strings.ToLower(textfile.Word(text)), tokenPrefix)
+	switch {
+	case !hasPrefix:
+		return t, errors.New("this is not a token from muster user add, which begins with " + tokenPrefix)
+	case strings.HasPrefix(encoded, "secret_"):
+		return t, errors.New("this is the cluster's secret, not a token from muster user add")
+	case before != "" || strings.Contains(encoded, tokenPrefix):
+		return t, errors.New("there is other text beside the token; give only one word, which begins with " + tokenPrefix)
 	}
-	errDamaged := errors.New("the token is incomplete or has a typo; copy it again")
+	errDamaged := errors.New("the token is incomplete, has a typo, or is followed by other text; copy it again")
 	b, err := tokenEncoding.DecodeString(encoded)
 	const namesAt = secretLen + sha256.Size
 	sumAt := len(b) - crc32.Size

@@ -237,6 +237,22 @@ func TestToken_Text(t *testing.T) {
 	}
 }
 
+func TestToken_CopiedWithOtherText(t *testing.T) {
+	text := exampleToken.Text()
+	for _, form := range []string{`"%s"`, "'%s'\r\n", "“%s”", "`%s`", "\u200b%s\u00a0", "# for h1\n%s\n", `export MUSTER_TOKEN="%s"`} {
+		if got, err := ParseToken(fmt.Sprintf(form, text)); err != nil || !reflect.DeepEqual(got, exampleToken) {
+			t.Errorf("%q: %v", form, err)
+		}
+	}
+	for wrong, cause := range map[string]string{
+		"token: " + text: "other text", text + "\n" + text: "other text", string(pki.NewSecret().Text()): "cluster's secret", "<html>": "not a token",
+	} {
+		if _, err := ParseToken(wrong); err == nil || !strings.Contains(err.Error(), cause) {
+			t.Errorf("%.12q: %v, want %q", wrong, err, cause)
+		}
+	}
+}
+
 func FuzzParseToken(f *testing.F) {
 	f.Add(exampleToken.Text())
 	f.Fuzz(func(t *testing.T, text string) {
