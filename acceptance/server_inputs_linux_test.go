@@ -50,6 +50,7 @@ func TestServer_FilesThatPeopleBring(t *testing.T) {
 
 		there := t.TempDir()
 		for path, text := range filesUnder(t, c.path("here")) {
+			text = "  " + strings.ReplaceAll(text, "\n", " \n  ") // as if copied from a page
 			if err := os.WriteFile(filepath.Join(there, filepath.Base(path)), []byte(asUTF16(text)), 0o600); err != nil {
 				t.Fatal(err)
 			}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/proxy"
 
 	"muster/internal/network"
+	"muster/internal/textfile"
 )
 
 // This file converts settings into NATS client options: authentication, TLS and the SOCKS proxy.
@@ -126,7 +127,7 @@ func (s setting) credsOption() (nats.Option, error) {
 }
 
 func (s setting) loadCreds() (jwt string, key nkeys.KeyPair, err error) {
-	data, err := s.read()
+	data, err := s.readKey()
 	if err != nil {
 		return "", nil, err
 	}
@@ -141,7 +142,7 @@ func (s setting) loadCreds() (jwt string, key nkeys.KeyPair, err error) {
 
 // nkeyOption authenticates with the nkey seed that the setting refers to.
 func (s setting) nkeyOption() (nats.Option, error) {
-	data, err := s.read()
+	data, err := s.readKey()
 	if err != nil {
 		return nil, err
 	}
@@ -228,7 +229,13 @@ func (s setting) readPEM() ([]byte, error) {
 	if s.path() == "" {
 		return nil, s.errorf("must name a file")
 	}
-	return s.read()
+	return s.readKey()
+}
+
+// readKey reads a key, credentials or a certificate, in which white space has no meaning.
+func (s setting) readKey() ([]byte, error) {
+	data, err := s.read()
+	return textfile.TrimLines(data), err
 }
 
 // directDialer opens the connection to the SOCKS proxy. It uses package network, which tests can

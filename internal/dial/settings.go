@@ -1,6 +1,7 @@
 package dial
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -162,8 +163,11 @@ func (s settings) loadContext(context setting) error {
 	var fields map[string]any
 	if err := json.Unmarshal(text, &fields); err != nil {
 		at := ""
-		if e, ok := errors.AsType[*json.SyntaxError](err); ok {
-			at = fmt.Sprintf(", at byte %d", e.Offset)
+		if e, ok := errors.AsType[*json.SyntaxError](err); ok && e.Offset > 0 {
+			cause := cmp.Or(textfile.Suspect(string(text[e.Offset-1:])), "check for a comment, a trailing comma or a missing end")
+			at = fmt.Sprintf(", at byte %d: %s", e.Offset, cause)
+		} else if ok {
+			at = ": the file is empty"
 		}
 		return context.errorf("is not valid JSON%s", at)
 	}

@@ -1,6 +1,7 @@
 package textfile
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -62,4 +63,13 @@ func Word(text string) string {
 	}, strings.ReplaceAll(text, "\r", "\n"))
 	words := strings.Fields(decoration.ReplaceAllString(text, ""))
 	return strings.Trim(strings.Join(words, ""), "\"'`“”„‘’")
+}
+
+// TrimLines removes the white space around each line, and ends each with a line feed. The parsers of
+// NATS keys and of PEM refuse lines that a copy from a page has indented or padded.
+func TrimLines(text []byte) (trimmed []byte) {
+	for line := range bytes.FieldsFuncSeq(text, func(r rune) bool { return r == '\r' || r == '\n' }) {
+		trimmed = append(append(trimmed, bytes.TrimSpace(line)...), '\n')
+	}
+	return trimmed
 }

@@ -173,7 +173,7 @@ func LoadKey(context string) (k Key, err error) {
 	} else if err != nil {
 		return k, err
 	}
-	if k.KeyPair, err = nkeys.ParseDecoratedUserNKey(seed); err != nil {
+	if k.KeyPair, err = nkeys.ParseDecoratedUserNKey(textfile.TrimLines(seed)); err != nil {
 		return k, fmt.Errorf("%s does not hold a user's key; move it away to enrol", keyFile(context))
 	}
 	k.Public, err = k.PublicKey()

@@ -18,6 +18,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"muster/internal/textfile"
 )
 
 // CA is a cluster's certificate authority. It uses ECDSA P-256, which every TLS client supports.
@@ -74,7 +76,7 @@ func pinOf(cert *x509.Certificate) Pin {
 
 // ParsePin returns the pin of a certificate from [CA.PEM].
 func ParsePin(text []byte) (Pin, error) {
-	if block, _ := pem.Decode(text); block != nil {
+	if block, _ := pem.Decode(textfile.TrimLines(text)); block != nil {
 		if cert, err := x509.ParseCertificate(block.Bytes); err == nil && cert.Subject.CommonName == caName {
 			return pinOf(cert), nil
 		}
