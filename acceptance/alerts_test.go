@@ -28,6 +28,9 @@ func TestAlerts_AskForWhatAReplicaTells(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, m := range selector.FindAllStringSubmatch(string(text), -1) {
+				if strings.HasPrefix(m[1], "muster_disk_") {
+					continue // only muster server has a disk; TestServerDisk checks these
+				}
 				for state := range strings.SplitSeq(m[2], "|") {
 					if state != "" {
 						state = `{state="` + state + `"}`

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
+	"muster/internal/health"
 	"muster/runtime/kv"
 	"muster/runtime/link"
 	"muster/runtime/queue"
@@ -35,6 +36,10 @@ type Options struct {
 	// Custom means that the process serves a custom function, whose streams and consumers the
 	// registry creates.
 	Custom bool
+
+	// Disk, if set, returns the state of the disk of the NATS server in this process, for the
+	// replica's health report.
+	Disk func() health.Disk
 }
 
 // Bus is a process's connection to NATS, together with the buckets and streams that the process
@@ -48,6 +53,7 @@ type Bus struct {
 	build    string
 	version  string
 	tracer   spec.Tracer
+	disk     func() health.Disk // nil unless NATS runs in this process
 	deferred deferredReplies    // replies waiting for a reconnect
 	budget   subscriptionBudget // limits the extra subscriptions of all functions
 
@@ -61,7 +67,7 @@ type Bus struct {
 // Connect returns a Bus that connects in the background. It does not wait for a server, and fails
 // only if the options are invalid.
 func Connect(o Options) (*Bus, error) {
-	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, served: map[string]*Service{}}
+	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, disk: o.Disk, served: map[string]*Service{}}
 	l := link.New(o.Log, b.connectionChanged)
 	l.Custom = o.Custom
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)

@@ -64,6 +64,9 @@ func (b *Bus) buildReport() (r health.Report) {
 	ctx, cancel := context.WithTimeout(b.link.Closing, reportTimeout)
 	defer cancel()
 	r.Host, _ = os.Hostname() // on error, the replica is shown by its id
+	if b.disk != nil {
+		r.Disk = new(b.disk())
+	}
 	var observing sync.WaitGroup
 	observing.Go(func() { r.Streams, r.Quotas = b.account.Observe(ctx) })
 	observing.Go(func() {

@@ -128,6 +128,21 @@ groups:
           summary: "JetStream storage ({{ $labels.scope }}) is {{ $value | humanizePercentage }} full"
           description: Changes fail at the limit. nats stream report shows what takes the space.
 
+      - alert: MusterDiskNearlyFull
+        expr: muster_disk_free_bytes and muster_disk_nearly_full == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of node {{ $labels.server }} is low on space or inodes: {{ $value | humanize1024 }}B free"
+          description: muster status names the path. Free or enlarge the disk, and delete nothing in the store.
+
+      - alert: MusterDiskFailed
+        expr: muster_disk_failed == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.server }} cannot write to its disk"
+          description: muster status gives the error. Once the disk is freed or repaired, the node exits and its unit restarts it.
+
       - alert: MusterBlind
         expr: absent(muster_hives)
         for: 2m

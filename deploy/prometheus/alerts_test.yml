@@ -117,6 +117,30 @@ tests:
           - {labels: '{alertname="MusterUndeclaredAgents"}', value: 1}
           - {labels: '{alertname="MusterNATSQuorumLost"}', value: 1}
 
+  - name: a node's disk fills up
+    interval: 1m
+    input_series:
+      - {series: 'muster_hives{instance="a",state="in_sync"}', values: 1x5}
+      - {series: 'muster_disk_free_bytes{instance="a",server="n1"}', values: 9e9 2097152 1048576 0 9e9}
+      - {series: 'muster_disk_nearly_full{instance="a",server="n1"}', values: 0 1 1 1 0}
+      - {series: 'muster_disk_failed{instance="a",server="n1"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="MusterDiskNearlyFull"}', value: 1}
+          - {labels: '{alertname="MusterDiskFailed"}', value: 1}
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MusterDiskNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, server: n1}
+            exp_annotations:
+              summary: "The disk of node n1 is low on space or inodes: 1MiB free"
+              description: muster status names the path. Free or enlarge the disk, and delete nothing in the store.
+
   - name: an agent keeps crashing, and is out of sync at times
     interval: 1m
     input_series:

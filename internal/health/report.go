@@ -26,6 +26,8 @@ type Report struct {
 	// InUse lists the buckets that are known to hold records, among those of the optional functions
 	// that this replica does not serve.
 	InUse []string `json:"in_use,omitempty"`
+
+	Disk *Disk `json:"disk,omitzero"` // nil unless the replica is a node of `muster server`
 }
 
 // Stream is the state of one JetStream stream, which may back a key-value bucket.

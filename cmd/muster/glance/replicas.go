@@ -77,6 +77,8 @@ func (s *survey) replicas() (spec.Summary, error) {
 			f.Name, f.State, f.Grade, f.Detail = "readiness", stateUnchecked, spec.UnderWay, r.err.Error()
 		case r.err != nil:
 			f.State, f.Detail = unresponsiveFinding.State, "it responds to pings but sent no health report"
+		case r.Disk != nil && r.Disk.Failure != "": // the cause of its other failing checks
+			f.Name, f.State, f.Detail = r.Disk.Node, "not ready", "it cannot write to its disk"
 		case len(r.Failing) == 1:
 			f.State, f.Detail = "not ready", r.Failing[0]
 		case len(r.Failing) > 1:

@@ -60,6 +60,9 @@ func (s *survey) servers() (sum spec.Summary, err error) {
 		case health.Missing:
 			f.Detail = "it is down, or cut off from the other servers"
 		}
+		if d := s.diskOf(server.Name); d != nil && d.Failure != "" && server.State != health.Up {
+			f.Detail = "it cannot write to its disk"
+		}
 		sum.Add(f)
 	}
 	for _, name := range c.Crowded {

@@ -15,7 +15,7 @@ import (
 const storageTitle = "storage"
 
 // storage builds the "storage" section of the status summary, which compares JetStream's usage with
-// its limits (quotas). The figures come from s.reports, the health reports of the replicas (`muster
+// its limits (quotas), after the nodes' disks. The figures come from s.reports, the health reports of the replicas (`muster
 // serve` processes). The section shows usage in whole percentages instead of bytes, so that the
 // live views (`muster status --watch` and the web dashboard) do not change with every write.
 //
@@ -26,14 +26,21 @@ func (s *survey) storage() (sum spec.Summary, err error) {
 		sum.Add(spec.Finding{Name: "JetStream", State: stateUnchecked, Grade: spec.UnderWay, Detail: advice, More: streamReportCommand})
 		return sum, nil
 	}
+	sum = s.disks()
 	quotas := s.quotas()
+	if slices.ContainsFunc(sum.Findings, func(f spec.Finding) bool { return f.Grade == spec.Wrong }) {
+		// The room below a limit means nothing without room on the disk.
+		if quotas = slices.DeleteFunc(quotas, func(q health.Quota) bool { return !q.NearlyFull() }); len(quotas) == 0 {
+			return sum, nil
+		}
+	}
 	if len(quotas) == 0 {
 		// pingErr is set if discovering the replicas failed.
 		return sum, cmp.Or(s.pingErr, errors.New("no replica could measure the storage usage"))
 	}
 	for _, q := range quotas {
 		f := spec.Finding{Name: q.Scope, Grade: spec.Well, More: streamReportCommand}
-		usage := fmt.Sprintf("%d%% of %s", int(100*q.Share()), formatBytes(q.Limit)) // Share is the fraction used
+		usage := fmt.Sprintf("%d%% of %s", int(100*q.Share()), health.FormatBytes(q.Limit)) // Share is the fraction used
 		switch {
 		case q.NearlyFull():
 			f.State, f.Grade = "nearly full", spec.Wrong
@@ -81,12 +88,4 @@ func remedy(q health.Quota) string {
 		return "raise the account's JetStream limit"
 	}
 	return "raise its max_bytes"
-}
-
-func formatBytes(bytes int64) string {
-	n, units := float64(bytes), []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
-	for n >= 1000 {
-		n, units = n/1024, units[1:]
-	}
-	return strings.TrimSuffix(fmt.Sprintf("%.1f", n), ".0") + " " + units[0]
 }

@@ -185,6 +185,8 @@ func (p Picture) Headline() string {
 	switch {
 	case p.Blind != nil:
 		return "Status unknown since " + Clock(p.Blind.Since)
+	case p.diskHeadline() != "":
+		return p.diskHeadline()
 	case p.Sections[0].outageHeadline() != "": // a JetStream failure
 		return p.Sections[0].outageHeadline()
 	case p.Grade == spec.Wrong && titleList == storageTitle:

@@ -41,6 +41,14 @@ func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
 		s.functions = append(s.functions, functionReplicas{function: wire.App, optional: true, denied: denied})
 	}
 	olderUser := func(s *survey) { s.reports[0] = replicaReport{err: errReportUnsupported} }
+	disks := func(change func(*survey, *health.Disk)) func(*survey) {
+		return func(s *survey) {
+			for _, node := range []string{"n1", "n2", "n3"} {
+				s.reports = append(s.reports, replicaReport{Report: health.Report{Disk: &health.Disk{Node: node, Path: "/store", Size: 1 << 40, Free: 5 << 30}}})
+			}
+			change(s, s.reports[2].Disk)
+		}
+	}
 	for _, c := range []struct {
 		change          func(*survey)
 		headline, shows string
@@ -64,6 +72,14 @@ func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
 		{func(s *survey) { addApp(s, false) }, partly, "muster serve app"},
 		{func(s *survey) { addApp(s, false); s.reports[0].InUse = []string{wire.BucketApps} }, "Replicas need attention", "app not served"},
 		{func(s *survey) { addApp(s, true); s.reports[0].InUse = []string{wire.BucketApps} }, partly, "may not ping it"},
+		{disks(func(*survey, *health.Disk) {}), "All is well", "disk with room 3"},
+		{disks(func(_ *survey, d *health.Disk) { d.Free = 4 << 30 }), "Storage needs attention", "/store has 4 GiB of 1 TiB free"},
+		{disks(func(_ *survey, d *health.Disk) { d.Size, d.Free = 10<<30, 1<<30 }), "All is well", ""},
+		{disks(func(_ *survey, d *health.Disk) { d.Size, d.Free = 32<<20, 15<<20 }), "Storage needs attention", "n2 disk nearly full"},
+		{disks(func(_ *survey, d *health.Disk) { d.Inodes, d.FreeInodes = 1e6, 7 }), "Storage needs attention", "and 7 inodes"},
+		{disks(func(_ *survey, d *health.Disk) { d.Size = 0 }), partly, "unknown amount"},
+		{disks(func(s *survey, d *health.Disk) { d.Failure, s.reports[0].Quotas = "I/O error", nil }), "Node n2 cannot write to its disk", "I/O error"},
+		{disks(func(s *survey, _ *health.Disk) { s.reports[2].Disk = nil }), partly, "n2 not checked"},
 		{olderUser, partly, "muster perms"},
 		{func(s *survey) { s.reports, s.functions[0].older = nil, map[string]int{"a13c4cc": 1} }, partly, "1 of a13c4cc"},
 	} {

@@ -82,6 +82,9 @@ func startProcess(ctx context.Context, options runtime.Options, c processConfig,
 	p := &process{bus: bus, flushSpans: flushSpans, log: log}
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	if options.Disk != nil {
+		registerDisk(reg, options.Disk)
+	}
 	if c.dns != nil {
 		reg.MustRegister(c.dns)
 		log.Info("dns", "address", c.dns.Addr())
@@ -126,7 +129,7 @@ func listenHTTP(addr cli.Address, reg *prometheus.Registry, checks func(context.
 	}
 	h, err := runtime.ListenHTTP(HTTPDefault, reg, checks)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		log.Warn("the default HTTP port is taken; using a free port", "default", HTTPDefault)
+		log.Info("the default HTTP port is taken; using a free port", "default", HTTPDefault)
 		return runtime.ListenHTTP("127.0.0.1:0", reg, checks)
 	}
 	return h, err

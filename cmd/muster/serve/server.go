@@ -65,7 +65,7 @@ func (serverRun) Help() string {
 SIGTERM stops it within 40 seconds.`
 }
 
-func (c serverRun) Run(ctx context.Context, std cli.Streams) error {
+func (c serverRun) Run(ctx context.Context, std cli.Streams) (err error) {
 	log := cli.Log(std.Err)
 	config, err := c.nodeConfig(log)
 	if err != nil {
@@ -86,6 +86,12 @@ func (c serverRun) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer dns.Close()
+	ctx, config.Restart = context.WithCancelCause(ctx)
+	defer func() {
+		if cause := context.Cause(ctx); errors.Is(cause, node.ErrRestart) {
+			err = cli.Exit(cli.Unavailable, errors.Join(err, cause))
+		}
+	}()
 	n, err := node.Start(config)
 	if err != nil {
 		return err
@@ -141,7 +147,7 @@ func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, ou
 		return err
 	}
 	defer stopBoard()
-	options := runtime.Options{Dial: n.Dial, Replicas: len(n.All), MaxFileStore: n.MaxFileStore}
+	options := runtime.Options{Dial: n.Dial, Replicas: len(n.All), MaxFileStore: n.MaxFileStore, Disk: n.Disk}
 	p, err := startProcess(ctx, options, processConfig{http: c.HTTP, dns: dns, nodeChecks: n.Checks}, n.Log)
 	if err != nil && ctx.Err() != nil {
 		return nil
@@ -149,6 +155,7 @@ func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, ou
 		return err
 	}
 	n.Log.Info("http", "address", p.http.Addr)
+	go n.WarnIfNotReady(ctx, p.checks)
 	if err = p.waitReady(ctx); err == nil {
 		var admin string
 		if admin, err = n.EnsureAdmin(ctx); err == nil {

@@ -62,12 +62,14 @@ func newAuthenticator(log *slog.Logger) *authenticator {
 	return &authenticator{log: log, own: map[string]login{}, connections: map[uint64]string{}, imported: map[string]bool{}}
 }
 
+var errStarting = errors.New("this node is still starting")
+
 // rejectWhileStarting fails TLS handshakes until the node admits users. Clients then try the next
 // node at once, whereas a failed authentication would tell them that their key is wrong. The node's
 // own connections do not use TLS.
 func (a *authenticator) rejectWhileStarting(*tls.ClientHelloInfo) (*tls.Config, error) {
 	if !a.admitting.Load() {
-		return nil, errors.New("this node is still starting")
+		return nil, errStarting
 	}
 	return nil, nil //nolint:nilnil // nil selects the default configuration
 }

@@ -15,15 +15,17 @@ const listenTimeout = 10 * time.Second
 // StartNATS starts a NATS server with JetStream in this process. The server syncs every write to
 // disk before it acknowledges it, and leaves signals to the caller.
 func StartNATS(options *server.Options, log *slog.Logger) (*server.Server, error) {
+	options.JetStream = true
 	srv, err := newNATS(options)
 	if err != nil {
 		return nil, err
 	}
-	return srv, startNATS(srv, log)
+	return srv, startNATS(srv, log, func(string) {})
 }
 
 func newNATS(options *server.Options) (*server.Server, error) {
-	options.JetStream, options.SyncAlways, options.NoSigs, options.NoLog = true, true, true, true
+	options.SyncAlways, options.NoSigs, options.NoLog = true, true, true
+	options.ConnectErrorReports = 1 // report every attempt to reach a peer; serverLogger picks among them
 	srv, err := server.NewServer(options)
 	if err != nil {
 		return nil, fmt.Errorf("create NATS server: %w", err)
@@ -31,8 +33,9 @@ func newNATS(options *server.Options) (*server.Server, error) {
 	return srv, nil
 }
 
-func startNATS(srv *server.Server, log *slog.Logger) (err error) {
-	logger := &serverLogger{log: log, fatal: make(chan string, 1)}
+// startNATS starts srv. It calls writeFailed when an error has disabled a store or a Raft log.
+func startNATS(srv *server.Server, log *slog.Logger, writeFailed func(message string)) (err error) {
+	logger := &serverLogger{log: log, writeFailed: writeFailed, fatal: make(chan string, 1)}
 	srv.SetLogger(logger, false, false) // no debug or trace output
 	srv.Start()
 	for deadline := time.Now().Add(listenTimeout); err == nil; {

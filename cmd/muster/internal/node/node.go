@@ -38,6 +38,8 @@ type Config struct {
 	SecretFile   string // may be "" if the store has a secret, or for a single node
 	MaxFileStore int64  // in bytes
 	Log          *slog.Logger
+	// Restart is called with [ErrRestart] when the process should stop the node and exit.
+	Restart context.CancelCauseFunc
 
 	Restore      *backup.File                       // nil unless a new cluster begins with a backup
 	DropUsers    bool                               // do not restore the backup's users
@@ -52,6 +54,9 @@ type Node struct {
 	srv   *server.Server
 	auth  *authenticator
 	log   *usersLog
+	disk  diskState
+
+	graceEnds time.Time // when the time for a healthy start is over
 
 	// The node's own connections: to accountUsers, to accountEnrol, and as an admin of the
 	// functions' account.
@@ -69,7 +74,11 @@ type Node struct {
 // Start opens the store and starts the NATS server. Call [Node.Join] next, and [Node.Stop] at the
 // end.
 func Start(c Config) (_ *Node, err error) {
-	n := &Node{Config: c}
+	n := &Node{Config: c, graceEnds: time.Now().Add(startupGrace)}
+	n.Log = slog.New(startupHandler{c.Log.Handler(), n.graceEnds})
+	if n.disk.dir, err = filepath.Abs(c.Store); err != nil {
+		return nil, err
+	}
 	if n.store, err = openStore(c); err != nil {
 		return nil, err
 	}
@@ -79,6 +88,7 @@ func Start(c Config) (_ *Node, err error) {
 		n.Stop()
 		return nil, err
 	}
+	go n.watchDisk()
 	return n, nil
 }
 
@@ -108,11 +118,15 @@ func (n *Node) start() error {
 	if err != nil {
 		return err
 	}
+	// Without JetStream, nats-server does not open the streams, and so cannot delete them.
+	if options.JetStream = n.disk.probe(largeProbe); !options.JetStream && !n.store.manifest.Initialized {
+		return fmt.Errorf("%s: %s; free or repair the disk", n.Disk().Room(), n.Disk().Failure)
+	}
 	if n.srv, err = newNATS(options); err != nil {
 		return err
 	}
 	n.auth.srv, n.functionsKey = n.srv, keys[3]
-	if err := startNATS(n.srv, n.Log); err != nil {
+	if err := startNATS(n.srv, n.Log, n.disk.fail); err != nil {
 		return err
 	}
 	n.auth.read(func(d *users.Directory) { n.auth.importFunctions(d.Users) })

@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
@@ -26,8 +27,12 @@ func (n *Node) follow() {
 	for started, polls := time.Now(), 1; ; polls++ {
 		err := n.log.catchUp(n.running)
 		n.followErr.Store(&err)
+		if failed, isFile := errors.AsType[*fs.PathError](err); isFile { // the copy of the log
+			n.disk.fail(failed.Error())
+		}
 		pause := pollInterval
-		if err == nil || time.Since(started) > staleAfter {
+		// A single node with a failed disk has no log to wait for.
+		if err == nil || time.Since(started) > staleAfter || len(n.All) == 1 && n.disk.hasFailed() {
 			n.auth.admitting.Store(true)
 		} else {
 			pause /= 10
@@ -42,7 +47,9 @@ func (n *Node) follow() {
 }
 
 // Checks returns the node's readiness checks.
-func (n *Node) Checks() []runtime.Check { return []runtime.Check{n.checkUsers(), n.checkCopies()} }
+func (n *Node) Checks() []runtime.Check {
+	return []runtime.Check{n.checkDisk(), n.checkUsers(), n.checkCopies()}
+}
 
 func (n *Node) checkUsers() runtime.Check {
 	c, cause := runtime.Check{Name: "users"}, errors.New("no reply yet")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -65,6 +66,9 @@ func chooseFounder(m Members, hellos []*hello) (founder int, err error) {
 	return founder, nil
 }
 
+// errSettingUp is no fault, however long it lasts, because the setup may restore a large backup.
+var errSettingUp = errors.New("is setting up the cluster")
+
 // Join returns once the cluster is set up, and so may run its functions. That is immediate if the
 // store has been part of the cluster before.
 func (n *Node) Join(ctx context.Context) error {
@@ -76,7 +80,11 @@ func (n *Node) Join(ctx context.Context) error {
 		}
 		if err != nil && time.Since(loggedAt) > 5*time.Second {
 			loggedAt = time.Now()
-			n.Log.Warn("waiting for the cluster", "cause", err)
+			level := slog.LevelWarn
+			if loggedAt.Before(n.graceEnds) || errors.Is(err, errSettingUp) {
+				level = slog.LevelInfo
+			}
+			n.Log.Log(ctx, level, "waiting for the cluster", "cause", err)
 		}
 		if err != nil && !ctxtime.Sleep(ctx, 100*time.Millisecond) {
 			return ctx.Err()
@@ -126,7 +134,7 @@ func (n *Node) trySetup(ctx context.Context) error {
 	if err != nil {
 		return err
 	} else if founder != n.Self {
-		return fmt.Errorf("node %s is setting up the cluster", n.All[founder].name())
+		return fmt.Errorf("node %s %w", n.All[founder].name(), errSettingUp)
 	}
 	createCtx, cancel := context.WithTimeout(ctx, 2*logTimeout)
 	defer cancel()

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/internal/pki"
@@ -75,7 +76,9 @@ func (s *store) path(name string) string { return filepath.Join(s.dir, name) }
 func openStore(c Config) (*store, error) {
 	s := &store{dir: c.Store}
 	_, _, err := s.inspect(c)
-	if err != nil {
+	if errors.Is(err, syscall.EIO) {
+		return nil, err // not a usage error, after which the unit would give up
+	} else if err != nil {
 		return nil, cli.Exit(cli.Usage, err)
 	}
 	if s.lock, err = disk.Lock(c.Store); errors.Is(err, disk.ErrLocked) {
