@@ -64,6 +64,9 @@ func interval(latency, elapsed time.Duration) time.Duration {
 // short. A copy's Muster-Timeout is reduced by the time that has passed, so that no attempt can take
 // effect later than the first could.
 //
+// On a slow link, the request or its reply may still be on its way, and a copy would only queue behind
+// it. Each copy therefore waits for a ping's round trip, and then as long again.
+//
 // While another attempt may still succeed, an error reply is held back: a temporary error to a copy,
 // and any rejection of a change. The caller gets it when all attempts have failed or time is up.
 func Request(ctx context.Context, nc *nats.Conn, msg *nats.Msg) (*nats.Msg, error) {
@@ -78,18 +81,24 @@ func Request(ctx context.Context, nc *nats.Conn, msg *nats.Msg) (*nats.Msg, erro
 	timer := time.NewTimer(interval(time.Duration(latency.Load()), 0))
 	defer timer.Stop()
 	var held *nats.Msg // the latest error reply
-	for open, resending := 1, true; ; {
+	pinged := make(chan time.Duration, 1)
+	for open, resending, drained := 1, true, false; ; {
 		select {
 		case <-ctx.Done():
 			if held != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				return held, nil
 			}
 			return nil, ctx.Err()
+		case took := <-pinged:
+			drained = true
+			timer.Reset(min(took, limit-time.Since(began)))
 		case <-timer.C:
 			elapsed := time.Since(began)
 			switch left := limit - elapsed; {
+			case resending && left >= minTimeout && !drained:
+				go func() { pinged <- ping(ctx, nc, left) }()
 			case resending && left >= minTimeout:
-				open++
+				open, drained = open+1, false
 				go attempt(ctx, nc, withTimeout(msg, left), false, results)
 				timer.Reset(min(interval(time.Duration(latency.Load()), elapsed), left))
 			case left > 0:
@@ -120,6 +129,17 @@ func Request(ctx context.Context, nc *nats.Conn, msg *nats.Msg) (*nats.Msg, erro
 			}
 		}
 	}
+}
+
+// ping returns the time that a round trip to the server took, or 0 if none was completed within limit.
+func ping(ctx context.Context, nc *nats.Conn, limit time.Duration) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	began := time.Now()
+	if !nc.IsConnected() || nc.FlushWithContext(ctx) != nil {
+		return 0
+	}
+	return time.Since(began)
 }
 
 // result is the outcome of one attempt.
