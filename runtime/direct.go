@@ -45,6 +45,15 @@ func (b *Bus) AskAt(ctx context.Context, subject, replySubject string, body, rep
 // permissionRecheck is how often Answer checks whether a missing permission has been granted.
 const permissionRecheck = time.Minute
 
+// Only one large reply is on its way at a time, so that the process's pings wait for no more than that.
+// If it is slow, the requests that have queued meanwhile are refused. Most are copies of the one that
+// was answered.
+const (
+	largeReply = 8 << 10
+	slowReply  = 500 * time.Millisecond
+	refuseFor  = 50 * time.Millisecond
+)
+
 // Answer serves requests from [Bus.AskAt] on the subjects that match pattern, one at a time, until ctx
 // is done. It ignores requests whose reply subject does not match replies. If the NATS user may not
 // subscribe to pattern, Answer waits for that permission.
@@ -61,9 +70,18 @@ func Answer[In, Out any](ctx context.Context, b *Bus, pattern, replies string, h
 			return
 		}
 	}
+	var refuseUntil time.Time
 	sub, err := b.link.NC.Subscribe(pattern, func(m *nats.Msg) {
-		if wire.Within(m.Reply, replies) {
-			_ = m.Respond(answer(m, handle)) // the requester times out
+		if !wire.Within(m.Reply, replies) {
+			return
+		} else if time.Now().Before(refuseUntil) {
+			_ = m.Respond(errorBody(wire.Errorf(wire.Busy, "an earlier reply was still on its way over a slow link; try again")))
+			return
+		}
+		data := answer(m, handle)
+		_ = m.Respond(data) // the requester times out
+		if sent := time.Now(); len(data) > largeReply && b.link.NC.Flush() == nil && time.Since(sent) > slowReply {
+			refuseUntil = time.Now().Add(refuseFor)
 		}
 	})
 	if err == nil { // it fails only if the connection is closed
@@ -75,7 +93,7 @@ func Answer[In, Out any](ctx context.Context, b *Bus, pattern, replies string, h
 func answer[In, Out any](m *nats.Msg, handle func(string, In) (Out, error)) (data []byte) {
 	defer func() { // a fault in a handler must not end a process that supervises others
 		if recover() != nil {
-			data, _ = json.Marshal(wire.Errorf(wire.Internal, "the request could not be handled").Body("")) // an error body is always valid
+			data = errorBody(wire.Errorf(wire.Internal, "the request could not be handled"))
 		}
 	}()
 	var body In
@@ -88,8 +106,13 @@ func answer[In, Out any](m *nats.Msg, handle func(string, In) (Out, error)) (dat
 		data, err = payload.Encode(nil, reply)
 	}
 	if err != nil {
-		data, _ = json.Marshal(wire.AsError(err).Body("")) // an error body is always valid
+		return errorBody(wire.AsError(err))
 	}
+	return data
+}
+
+func errorBody(e *wire.Error) []byte {
+	data, _ := json.Marshal(e.Body("")) // an error body is always valid
 	return data
 }
 
