@@ -31,7 +31,8 @@ func (c FileCalls) Begin(ctx context.Context, sha256 string, body wire.FileBegin
 }
 
 // Put uploads the [wire.FileChunk] bytes that follow [wire.FileStatus.Received], or the rest of the
-// file. chunk is their index, in decimal. Put is idempotent.
+// file. chunk is their index, in decimal. On a slow link, send them as parts of [wire.FilePart] bytes,
+// named "3-0" to "3-7" for chunk 3. Put is idempotent.
 func (c FileCalls) Put(ctx context.Context, sha256, chunk string, data wire.Raw) (*wire.FileStatus, error) {
 	return call[wire.FileStatus](ctx, c.f, "put", data, sha256, chunk)
 }

@@ -17,6 +17,7 @@ const (
 const (
 	FileMax   = 1 << 30
 	FileChunk = 512 << 10 // the size of every chunk of a file but the last
+	FilePart  = 64 << 10  // the size of every part of a chunk but the last, for uploads on slow links
 	SecretMax = 64 << 10
 )
 

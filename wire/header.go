@@ -19,6 +19,9 @@ const (
 	// HeaderTimeout is how long the caller waits for the reply, as a Go duration. The default is 4s
 	// and the maximum 60s.
 	HeaderTimeout = "Muster-Timeout"
+	// HeaderRange asks file.fetch for only the bytes "FIRST-LAST" of a chunk, counted from 0. Older
+	// replicas ignore it, and send the whole chunk.
+	HeaderRange = "Muster-Range"
 	// HeaderAPIVersion selects the API version: "1" or "2". The default is 2.
 	HeaderAPIVersion = "Muster-Api-Version"
 	// HeaderTraceparent carries a W3C Trace Context.

@@ -83,7 +83,7 @@ func New(deps Deps) runtime.Function {
 			runtime.NewOp[wire.Raw, wire.FileStatus](runtime.Op{
 				Name: "put", Description: "uploads the next chunk of a file", IDs: []string{"sha256", "chunk"}, Changes: true, NoTrigger: true, Command: hidden,
 				Codes: []wire.Code{wire.FileNotFound, wire.DigestMismatch, wire.CorruptRecord, wire.Contended},
-			}, f.put),
+			}, f.putChunkOrPart),
 			runtime.NewOp[wire.FileRemove, wire.FileRemoved](runtime.Op{
 				Name: "remove", Description: "deletes a file now, instead of a day after its last use", IDs: file, Changes: true, NoTrigger: true,
 				Codes: []wire.Code{wire.InUse, wire.CorruptRecord, wire.Contended},
@@ -193,6 +193,9 @@ func (f *function) fetch(ctx context.Context, r *runtime.Request[struct{}]) (any
 	chunk, err := f.bucket.ReadChunk(ctx, chunkKey(file.Upload, r.IDs[2]))
 	if err == nil && chunk == nil {
 		err = wire.Errorf(wire.FileNotFound, "chunk %d of file %.12s is missing; remove the file with muster file remove --force, and apply again", index, digest)
+	}
+	if err == nil {
+		chunk, err = cutRange(chunk, r.Header[wire.HeaderRange])
 	}
 	return wire.Raw(chunk), err
 }

@@ -74,6 +74,8 @@ const (
 	// An upload gives up when it has made no progress for stallLimit.
 	stallLimit = 30 * time.Second
 	retryPause = 250 * time.Millisecond
+	// slowChunk is the time for the parts of a chunk above which the next chunk is sent in parts too.
+	slowChunk = 3 * time.Second
 )
 
 // Upload stores files, and resumes those that are partly stored. It holds one chunk in memory.
@@ -100,27 +102,71 @@ func upload(ctx context.Context, request Request, file File, display *progress.P
 		return err
 	}
 	defer f.Close() //nolint:errcheck // read-only file
-	var stored wire.FileStatus
-	buffer, begun, progressAt := make([]byte, wire.FileChunk), false, time.Now()
-	for !stored.Complete {
-		if !begun {
-			err = request(ctx, wire.Subject(wire.File, "begin", file.SHA256), wire.FileBegin{Size: file.Size}, &stored)
+	u := uploader{request: request, file: file, contents: f, buffer: make([]byte, wire.FileChunk), progressAt: time.Now()}
+	for begun := false; !u.stored.Complete; {
+		received := u.stored.Received
+		if !begun { // after a failure too, because the chunk may have arrived
+			err = request(ctx, wire.Subject(wire.File, "begin", file.SHA256), wire.FileBegin{Size: file.Size}, &u.stored)
 		} else {
-			chunk := buffer[:min(file.Size-stored.Received, wire.FileChunk)]
-			if _, err := f.ReadAt(chunk, stored.Received); err != nil {
-				return fmt.Errorf("the file cannot be read, or has changed: %w", err)
-			}
-			index := strconv.FormatInt(stored.Received/wire.FileChunk, 10)
-			if err = request(ctx, wire.Subject(wire.File, "put", file.SHA256, index), wire.Raw(chunk), &stored); err == nil {
-				display.Paint(uploadState(file, stored.Received, display.IsTerminal()))
-			}
+			err = u.sendChunk(ctx)
 		}
-		if err == nil {
-			begun, progressAt = true, time.Now()
-		} else if !isTransient(err) || time.Since(progressAt) > stallLimit || !ctxtime.Sleep(ctx, retryPause) {
+		if u.stored.Received > received {
+			u.progressAt = time.Now()
+		}
+		if begun && err == nil {
+			display.Paint(uploadState(file, u.stored.Received, display.IsTerminal()))
+		}
+		if begun = err == nil; !begun && (!isTransient(err) || time.Since(u.progressAt) > stallLimit || !ctxtime.Sleep(ctx, retryPause)) {
 			return err
 		}
 	}
+	return nil
+}
+
+// uploader sends one file. After a chunk got no reply it sends chunks in parts, for as long as the link
+// is slow: a server closes a connection on which a single message takes 6 s.
+type uploader struct {
+	request  Request
+	file     File
+	contents io.ReaderAt
+	buffer   []byte
+
+	stored       wire.FileStatus
+	progressAt   time.Time
+	inParts      bool
+	partsRefused bool // by an older replica
+}
+
+// sendChunk sends the next chunk. It may also return nil after it has only changed the method.
+func (u *uploader) sendChunk(ctx context.Context) error {
+	offset := u.stored.Received
+	chunk, index := u.buffer[:min(u.file.Size-offset, wire.FileChunk)], strconv.FormatInt(offset/wire.FileChunk, 10)
+	if _, err := u.contents.ReadAt(chunk, offset); err != nil {
+		return cli.Exit(cli.Refused, fmt.Errorf("the file cannot be read, or has changed: %w", err))
+	}
+	put := func(name string, data []byte) error {
+		return u.request(ctx, wire.Subject(wire.File, "put", u.file.SHA256, name), wire.Raw(data), &u.stored)
+	}
+	if !u.inParts {
+		err := put(index, chunk)
+		if _, replied := errors.AsType[*wire.Error](err); err != nil && !replied && !u.partsRefused {
+			u.inParts, u.progressAt = true, time.Now()
+		}
+		return err
+	}
+	began := time.Now()
+	for part := 0; len(chunk) > 0 && u.stored.Received == offset; part++ {
+		size := min(len(chunk), wire.FilePart)
+		err := put(fmt.Sprint(index, "-", part), chunk[:size])
+		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.InvalidRequest {
+			u.inParts, u.partsRefused = false, true
+			return nil
+		} else if err != nil {
+			return err
+		}
+		chunk = chunk[size:]
+	}
+	u.inParts = time.Since(began) > slowChunk
 	return nil
 }
 
