@@ -92,6 +92,15 @@ func Over(nc *nats.Conn) (*Bus, error) {
 // Conn returns the underlying NATS connection.
 func (b *Bus) Conn() *nats.Conn { return b.link.NC }
 
+// Dial opens another connection with the Bus's servers and credentials, which the caller must close.
+// purpose is added to the connection's name.
+func (b *Bus) Dial(purpose string, options ...nats.Option) (*nats.Conn, error) {
+	if b.budget.dial == nil { // see Over
+		return nil, nats.ErrNoServers
+	}
+	return b.budget.dial(append([]nats.Option{nats.Name(b.link.NC.Opts.Name + " (" + purpose + ")")}, options...)...)
+}
+
 // Link returns a counter that increases on every connect and disconnect. It is 0 until the first
 // connect.
 func (b *Bus) Link() uint64 { return b.link.Changes.Load() }

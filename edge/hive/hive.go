@@ -107,6 +107,7 @@ type Hive struct {
 	checkResults              chan checkResult
 	cancelChange, cancelCheck map[string]context.CancelFunc // for work in progress, by agent name
 	cancelFetch               map[string]context.CancelFunc
+	downloader                *assets.Downloader
 	source                    *assets.Source           // fetches agents' files and secrets
 	leases                    map[string]*lease.Keeper // renew the agents' service registrations, by agent name
 }
@@ -117,8 +118,9 @@ func Open(c Config) (*Hive, error) {
 	h := &Hive{
 		Config: c, plan: newPlan(), reports: reportState{lastOutcome: storedInFull}, events: make(chan func(), 64), checkResults: make(chan checkResult, maxConcurrentChecks),
 		cancelChange: map[string]context.CancelFunc{}, cancelCheck: map[string]context.CancelFunc{}, leases: map[string]*lease.Keeper{},
-		cancelFetch: map[string]context.CancelFunc{}, source: assets.NewSource(c.Name, c.Bus.Ask),
+		cancelFetch: map[string]context.CancelFunc{}, downloader: assets.NewDownloader(c.Bus),
 	}
+	h.source = assets.NewSource(c.Name, c.Bus.Ask, h.downloader)
 	host, _ := os.Hostname()
 	h.duplicate = duplicateDetector{self: fmt.Sprintf("%s/%d/%.6s", host, os.Getpid(), rand.Text()), startedAt: c.now()}
 	var err error
@@ -154,6 +156,7 @@ func Open(c Config) (*Hive, error) {
 
 // Close unlocks the store. Agents keep running, except in demo mode.
 func (h *Hive) Close() error {
+	h.downloader.Close()
 	if h.runner != nil {
 		h.runner.Close()
 	}

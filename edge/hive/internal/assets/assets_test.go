@@ -31,11 +31,24 @@ type fixture struct {
 	failFrom int               // the first chunk that gets no reply; 0 for none
 }
 
+// askFunc answers the requests for both secrets and chunks.
+type askFunc func(ctx context.Context, subject string, body, reply any) error
+
+func fakeSource(ask askFunc) *Source { return NewSource("h1", ask, ask) }
+
+func (askFunc) Ahead() int { return maxAhead }
+
+func (ask askFunc) Fetch(ctx context.Context, subject string, _ int) ([]byte, error) {
+	var data wire.Raw
+	err := ask(ctx, subject, nil, &data)
+	return data, err
+}
+
 func newFixture(t *testing.T) *fixture {
 	store := t.TempDir()
 	f := &fixture{Cache: CacheOf(store, "web", filepath.Join(store, "agents", "web"), &Digests{}), t: t, stored: map[string][]byte{}}
 	f.must(os.MkdirAll(f.workDir, 0o700))
-	f.source = NewSource("h1", func(_ context.Context, subject string, _, reply any) error {
+	f.source = fakeSource(func(_ context.Context, subject string, _, reply any) error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		tokens := strings.Split(subject, ".")

@@ -17,7 +17,7 @@ import (
 	"muster/wire"
 )
 
-var offline = NewSource("h1", func(context.Context, string, any, any) error { return wire.ErrSilent })
+var offline = fakeSource(func(context.Context, string, any, any) error { return wire.ErrSilent })
 
 // twins returns a config with two equal files, two equal texts, and a secret as a file and a variable.
 func (f *fixture) twins() agentconfig.Spec {

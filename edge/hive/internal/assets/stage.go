@@ -11,12 +11,9 @@ import (
 	"io/fs"
 	"math"
 	"os"
-	"strconv"
 	"syscall"
-	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/semaphore"
 
 	"muster/internal/agentconfig"
 	"muster/wire"
@@ -25,42 +22,17 @@ import (
 const (
 	partialSuffix = ".part" // of an entry that is being written
 
-	// window is the number of chunks that a download requests ahead. With maxDownloads, it limits
+	// maxAhead is the most chunks that a download requests ahead. With maxDownloads, it limits
 	// the hive's buffers to 16 MiB.
-	window       = 8
+	maxAhead     = 8
 	maxDownloads = 4
 
 	// A download syncs in the background after this many bytes, so that little is left for the end.
 	syncEvery = 16 * wire.FileChunk
 
-	requestTimeout = 10 * time.Second
-
 	// diskReserve is the space that a download or a large copy leaves free for the agents that are running.
 	diskReserve = 16 << 20
 )
-
-// Source fetches files and secrets from Muster for one hive.
-type Source struct {
-	hive      string
-	ask       func(ctx context.Context, subject string, body, reply any) error
-	downloads *semaphore.Weighted
-}
-
-// NewSource returns the source of a hive. ask sends a request and decodes the reply.
-func NewSource(hive string, ask func(ctx context.Context, subject string, body, reply any) error) *Source {
-	return &Source{hive, ask, semaphore.NewWeighted(maxDownloads)}
-}
-
-func (s *Source) fetch(ctx context.Context, function string, ids ...string) (wire.Raw, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	var data wire.Raw
-	err := s.ask(ctx, wire.Subject(function, "fetch", append([]string{s.hive}, ids...)...), nil, &data)
-	if errors.Is(err, wire.ErrSilent) {
-		return nil, fmt.Errorf("the function %s does not reply; check that a replica serves it, and that this hive's NATS user is from this release", function)
-	}
-	return data, err
-}
 
 // Stage makes the cache hold the verified files and secrets of spec, and the copies that installing it
 // needs. It first deletes the entries that neither spec, nor running, nor the installed version needs.
@@ -149,7 +121,7 @@ func (c Cache) writeSmall(ctx context.Context, s *Source, f *os.File, a asset) (
 	var data []byte
 	if !a.isSecret() {
 		data = []byte(*a.Text)
-	} else if data, err = s.fetch(ctx, wire.Secret, a.Secret.Name, a.Secret.Version); err != nil {
+	} else if data, err = s.secret(ctx, a.Secret.Name, a.Secret.Version); err != nil {
 		return err
 	}
 	if _, err := f.Write(data); err != nil {
@@ -193,11 +165,11 @@ func (c Cache) download(ctx context.Context, s *Source, f *os.File, digest strin
 	}
 	var inFlight []chan chunk
 	for requested := offset; offset < size; inFlight = inFlight[1:] {
-		for ; len(inFlight) < window && requested < size; requested += wire.FileChunk {
-			result, index := make(chan chunk, 1), strconv.FormatInt(requested/wire.FileChunk, 10)
+		for ; len(inFlight) < s.chunks.Ahead() && requested < size; requested += wire.FileChunk {
+			result, at := make(chan chunk, 1), requested
 			inFlight = append(inFlight, result)
 			go func() {
-				data, err := s.fetch(ctx, wire.File, digest, index)
+				data, err := s.chunk(ctx, digest, at, size)
 				result <- chunk{data, err}
 			}()
 		}
