@@ -12,7 +12,7 @@ import (
 // inheritedSetting matches the environment variables that change the behaviour of Muster or of a
 // shell script. isolate unsets them. It keeps the proxy variables, because the go command may need
 // them and Go never uses a proxy for loopback.
-var inheritedSetting = regexp.MustCompile(`^(?:(?:NATS|MUSTER|OTEL|LC)_\w*|NO_COLOR|COLUMNS|TERM|LANG|LANGUAGE|GOMAXPROCS)\b`)
+var inheritedSetting = regexp.MustCompile(`^(?:(?:NATS|MUSTER|OTEL|LC)_\w*|NO_COLOR|COLUMNS|NOTIFY_SOCKET|TERM|LANG|LANGUAGE|GOMAXPROCS)\b`)
 
 // isolate gives the tests and their child processes the same signals, variables and umask, however
 // the suite was started. configDir replaces the user's configuration, which may hold NATS contexts.

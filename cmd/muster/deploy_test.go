@@ -58,12 +58,13 @@ func expectEnvVarRead(t *testing.T, variable string) {
 // unitKeys lists, by section, the systemd settings that the units use. Any other setting is either
 // a typo or must be added here.
 var unitKeys = map[string][]string{
-	"Unit": {"Description", "Documentation", "After", "Wants", "Conflicts", "StartLimitIntervalSec"},
+	"Unit": {"Description", "Documentation", "After", "Wants", "Conflicts", "StartLimitIntervalSec", "JobRunningTimeoutSec"},
 	"Service": {
 		"User", "Group", "DynamicUser", "WorkingDirectory", "EnvironmentFile", "Environment", "LoadCredential", "SetCredential", "ExecStart", "ExecReload", "ExecStop",
 		"KillMode", "TimeoutStopSec", "Restart", "RestartSec", "LimitNOFILE", "StateDirectory", "StateDirectoryMode", "UMask", "NoNewPrivileges", "ProtectSystem",
 		"ProtectHome", "PrivateTmp", "PrivateDevices", "ProtectKernelTunables", "ProtectControlGroups", "CapabilityBoundingSet",
 		"RestrictAddressFamilies", "SystemCallFilter", "MemoryDenyWriteExecute", "Delegate", "OOMPolicy", "TasksMax",
+		"Type", "TimeoutStartSec", "RestartPreventExitStatus", "LimitCORE",
 	},
 	"Install": {"WantedBy"},
 }
@@ -111,6 +112,14 @@ func TestDeploy_Units(t *testing.T) {
 		expectValidArgs(t, start[1:])
 		if d, err := time.ParseDuration(unit["TimeoutStopSec"][0] + "s"); err != nil || d <= serve.StopWithin {
 			t.Errorf("%s: killed after %v, it may take %v", file, d, serve.StopWithin)
+		}
+		if !slices.Equal(unit["RestartPreventExitStatus"], []string{"2"}) {
+			t.Errorf("%s: exactly a usage error must end it for good", file)
+		}
+		// Hives and sleds work without the cluster, so there is nothing to wait for.
+		waits := slices.Equal(slices.Concat(unit["Type"], unit["TimeoutStartSec"], unit["JobRunningTimeoutSec"]), []string{"notify", "infinity", "120"})
+		if waits != strings.HasPrefix(start[1], "serve") {
+			t.Errorf("%s: systemctl must wait for a replica's readiness, for a limited time and without killing it", file)
 		}
 		runs := slices.Contains(start, "--run")
 		if start[1] == "hive" && !slices.Equal(slices.Concat(unit["OOMPolicy"], unit["TasksMax"]), []string{"continue", "infinity"}) {

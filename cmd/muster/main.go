@@ -11,6 +11,8 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"runtime/debug"
+	"slices"
 	"syscall"
 
 	"github.com/alecthomas/kong"
@@ -63,6 +65,11 @@ type commands struct {
 }
 
 func main() {
+	// A Go program that crashes exits with 2, which means a usage error and keeps systemd from
+	// restarting it. This setting ends it with SIGABRT instead.
+	if slices.Contains(daemonCommands, cli.CommandName(os.Args[1:])) {
+		debug.SetTraceback("crash")
+	}
 	if needsInit(os.Args) { // a daemon that runs as PID 1, as in a container
 		os.Exit(runInit(os.Args)) // reruns the command as a child, forwards signals and reaps orphans
 	}

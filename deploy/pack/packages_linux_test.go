@@ -100,7 +100,7 @@ func checkUnitsRun(t *testing.T, units, program string) {
 	dir, port := t.TempDir(), natstest.Ports(t, 1)
 	start := func(unit string, env ...string) {
 		line := sh(t, units, `sed -n 's/^ExecStart=[^ ]* //p' "$1"`, unit)
-		args := strings.Fields(strings.NewReplacer("/var/lib", dir, "%H", fmt.Sprint("localhost:", port), "0.0.0.0:4222", fmt.Sprint("127.0.0.1:", port),
+		args := strings.Fields(strings.NewReplacer("/var/lib", dir, "%H", fmt.Sprint("localhost:", port), "0.0.0.0", "127.0.0.1",
 			"$OPTIONS", "--http=127.0.0.1:0 --dns=127.0.0.1:0", "--name ${HIVE}", "--name=", ":9465", ":0").Replace(line))
 		cmd := exec.Command(program, append(args, "--log-level=warn")...)
 		cmd.Dir, cmd.Env, cmd.Stderr = dir, env, t.Output()

@@ -21,6 +21,8 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -52,7 +54,8 @@ func Run(ctx context.Context, c Command) error {
 	grace := cmp.Or(c.grace, defaultGrace)
 	cmd := exec.CommandContext(ctx, "sh", "-c", markScript, c.Line)
 	if cmd.Dir = c.Dir; !c.Alone {
-		cmd.Env = os.Environ()
+		// Programs such as podman would report their own state to systemd as that of Muster's unit.
+		cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
 	}
 	self, _ := process.Self()
 	// The variable markVar lets [Orphans] find the command. markScript, a shell wrapper, appends

@@ -35,12 +35,14 @@ func run(t *testing.T, c Command) (printed, problem string) {
 // Not parallel: a process that another test is forking holds a copy of the output pipe, which delays
 // a last line without a newline until after Run has returned.
 func TestRun(t *testing.T) {
+	t.Setenv("NOTIFY_SOCKET", "@unit")
 	for name, c := range map[string]struct {
 		command          Command
 		printed, problem string
 	}{
 		"succeeds":                  {Command{Line: "echo hello"}, "hello\n", ""},
 		"environment":               {Command{Line: `echo "$MUSTER_X"`, Env: []string{"MUSTER_X=7"}}, "7\n", ""},
+		"the unit's socket":         {Command{Line: `echo "${NOTIFY_SOCKET-unset}"`}, "unset\n", ""},
 		"standard input":            {Command{Line: "cat", Stdin: []byte("text")}, "text\n", ""},
 		"nothing to read":           {Command{Line: "cat"}, "", ""},
 		"input it does not read":    {Command{Line: "true", Stdin: bytes.Repeat([]byte("x"), 1<<20)}, "", ""},

@@ -93,7 +93,9 @@ func Run(ctx context.Context, grammar any, args []string, std Streams, options .
 	std.Err = logWriter{std.Err, logOptions}
 	parsed.BindTo(ctx, (*context.Context)(nil))
 	parsed.Bind(std)
-	err = parsed.Run()
+	if err = parsed.Run(); isDaemon {
+		err = restartable(err)
+	}
 	if writeErr := out.exitError(); writeErr != nil && (!isDaemon || err == nil) {
 		err = writeErr // report the failed write, not the cancellation that it caused
 	}

@@ -135,14 +135,20 @@ func listenHTTP(addr cli.Address, reg *prometheus.Registry, checks func(context.
 	return h, err
 }
 
-// waitReady blocks until every readiness check passes or ctx ends.
-func (p *process) waitReady(ctx context.Context) error {
-	for slices.ContainsFunc(p.checks(ctx), func(c runtime.Check) bool { return !c.OK }) {
+// waitReady blocks until every readiness check passes or ctx ends. It keeps passing the first failing
+// check to waiting.
+func (p *process) waitReady(ctx context.Context, waiting func(cause string)) error {
+	for {
+		checks := p.checks(ctx)
+		i := slices.IndexFunc(checks, func(c runtime.Check) bool { return !c.OK })
+		if i < 0 {
+			return nil
+		}
+		waiting(checks[i].Name + ": " + checks[i].Detail)
 		if !ctxtime.Sleep(ctx, 50*time.Millisecond) {
 			return ctx.Err()
 		}
 	}
-	return nil
 }
 
 // stop waits for the functions to finish their accepted requests, then closes the NATS connection
@@ -201,8 +207,9 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	log.Info("http", "address", p.http.Addr)
-	if p.waitReady(ctx) == nil {
+	if systemd := newNotifier(log); p.waitReady(ctx, systemd.notReady) == nil {
 		fmt.Fprintf(std.Out, "ready nats=%s http=http://%s%s\n", p.bus.Conn().ConnectedUrlRedacted(), p.http.Addr, dnsReadyField(dns))
+		systemd.ready()
 	}
 	<-ctx.Done()
 	log.Info("stopping", "within", StopWithin)

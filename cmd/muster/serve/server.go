@@ -33,11 +33,11 @@ func (keygen) Run(std cli.Streams) error {
 
 // serverRun is the command `muster server`. It runs a NATS server and all functions in one process.
 type serverRun struct {
-	Host       string      `required:"" placeholder:"HOST[:PORT]" help:"Name or IP address at which clients and other nodes reach this node. The default port is 4222."`
-	Store      string      `required:"" placeholder:"DIR" help:"Directory for this node's data, secret and admin context."`
-	Peers      []string    `placeholder:"HOST[:PORT]" help:"The three nodes of a cluster, including this one. Nodes connect to each other on their port plus 2000. Omit it for a single node."`
-	SecretFile string      `placeholder:"FILE" help:"The cluster's secret, from muster server keygen. The first start copies it to the store. A single node generates its own."`
-	Listen     cli.Address `placeholder:"ADDR" help:"Address on which NATS listens, such as 0.0.0.0:4222 (default: --host)."`
+	Host       string        `required:"" placeholder:"HOST[:PORT]" help:"Name or IP address at which clients and other nodes reach this node. The default port is 4222."`
+	Store      string        `required:"" placeholder:"DIR" help:"Directory for this node's data, secret and admin context."`
+	Peers      []string      `placeholder:"HOST[:PORT]" help:"The three nodes of a cluster, including this one. Nodes connect to each other on their port plus 2000. Omit it for a single node."`
+	SecretFile string        `placeholder:"FILE" help:"The cluster's secret, from muster server keygen. The first start copies it to the store. A single node generates its own."`
+	Listen     listenAddress `placeholder:"HOST[:PORT]" help:"Address on which NATS listens, such as 0.0.0.0 (default: --host). Without a port, it is the port of --host."`
 
 	Restore   string `placeholder:"FILE" help:"Begin with a backup from muster backup. Every node's store must be empty; one node needs the file."`
 	DropUsers bool   `help:"With --restore, discard the backup's users, so that all must enrol again. Use it if the secret is lost or has leaked."`
@@ -71,6 +71,8 @@ func (c serverRun) Run(ctx context.Context, std cli.Streams) (err error) {
 	if err != nil {
 		return cli.Exit(cli.Usage, err)
 	}
+	systemd := newNotifier(log)
+	config.OnSetup = systemd.settingUp
 	if c.Restore != "" {
 		file, err := os.Open(c.Restore)
 		if err == nil {
@@ -106,7 +108,7 @@ func (c serverRun) Run(ctx context.Context, std cli.Streams) (err error) {
 	case config.Restore != nil:
 		fmt.Fprint(std.Out, restoreNotice(n))
 	}
-	return c.serve(ctx, n, dns, std.Out)
+	return c.serve(ctx, n, dns, systemd, std.Out)
 }
 
 func (c serverRun) nodeConfig(log *slog.Logger) (config node.Config, err error) {
@@ -119,14 +121,12 @@ func (c serverRun) nodeConfig(log *slog.Logger) (config node.Config, err error) 
 	config = node.Config{
 		Store: c.Store, SecretFile: c.SecretFile, MaxFileStore: int64(c.MaxFileStore), Log: log, DropUsers: c.DropUsers, AfterRestore: afterRestore,
 	}
-	if c.Listen != "" {
-		if config.Listen.Host, config.Listen.Port = c.Listen.Split(); config.Listen.Port == 0 {
-			return config, errors.New("--listen needs a fixed port, because clients save it")
-		}
+	if config.Members, err = node.ParseMembers(c.Host, c.Peers); err != nil {
+		return config, err
 	}
-	config.Members, err = node.ParseMembers(c.Host, c.Peers)
+	config.Listen = c.Listen.of(config.All[config.Self])
 	config.Streams = runtime.Topology(functions.Values(), len(config.All))
-	return config, err
+	return config, nil
 }
 
 func (c serverRun) listenDNS() (*zone.Server, error) {
@@ -141,7 +141,7 @@ func (c serverRun) listenDNS() (*zone.Server, error) {
 }
 
 // serve serves the functions until ctx ends.
-func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, out io.Writer) error {
+func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, systemd *notifier, out io.Writer) error {
 	stopBoard, err := startBoard(c.Board, n.Dial, out)
 	if err != nil {
 		return err
@@ -156,10 +156,11 @@ func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, ou
 	}
 	n.Log.Info("http", "address", p.http.Addr)
 	go n.WarnIfNotReady(ctx, p.checks)
-	if err = p.waitReady(ctx); err == nil {
+	if err = p.waitReady(ctx, systemd.notReady); err == nil {
 		var admin string
 		if admin, err = n.EnsureAdmin(ctx); err == nil {
 			fmt.Fprintf(out, "admin=%s\nready nats=%s http=http://%s%s\n", admin, n.URL(), p.http.Addr, dnsReadyField(dns))
+			systemd.ready()
 			<-ctx.Done()
 		}
 	}

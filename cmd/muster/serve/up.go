@@ -73,7 +73,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 	if err != nil {
 		return err
 	}
-	if err := p.waitReady(ctx); err != nil {
+	if err := p.waitReady(ctx, func(string) {}); err != nil {
 		return errors.Join(err, p.stop())
 	}
 	stopBoard, err := startBoard(c.Board, runtime.URL(url), std.Out)

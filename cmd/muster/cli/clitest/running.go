@@ -124,7 +124,7 @@ func Main(m *testing.M, program func()) {
 }
 
 // configVariable matches the names of environment variables that affect muster commands.
-var configVariable = regexp.MustCompile(`^((NATS|MUSTER|OTEL)_.*|COLUMNS|NO_COLOR|TERM)$`)
+var configVariable = regexp.MustCompile(`^((NATS|MUSTER|OTEL)_.*|COLUMNS|NOTIFY_SOCKET|NO_COLOR|TERM)$`)
 
 // unsetInherited removes the variables that match configVariable from the environment of the test
 // process.

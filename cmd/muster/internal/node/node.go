@@ -40,6 +40,8 @@ type Config struct {
 	Log          *slog.Logger
 	// Restart is called with [ErrRestart] when the process should stop the node and exit.
 	Restart context.CancelCauseFunc
+	// OnSetup is told what [Node.Join] is waiting for.
+	OnSetup func(cause error)
 
 	Restore      *backup.File                       // nil unless a new cluster begins with a backup
 	DropUsers    bool                               // do not restore the backup's users
@@ -147,7 +149,7 @@ func (n *Node) start() error {
 func (n *Node) warnOfLoopback() {
 	if host := n.Listen.Host; net.ParseIP(host) == nil && host != "localhost" {
 		if ips, _ := net.LookupIP(host); slices.ContainsFunc(ips, net.IP.IsLoopback) {
-			n.Log.Warn("--host resolves to a loopback address, so other machines cannot connect; add --listen 0.0.0.0:PORT", "host", host)
+			n.Log.Warn("--host resolves to a loopback address, so other machines cannot connect; add --listen 0.0.0.0", "host", host)
 		}
 	}
 }

@@ -38,6 +38,9 @@ func (n *Node) hello(context.Context, string, struct{}) (hello, error) {
 	return h, nil
 }
 
+// ErrNoContact means that a node without data cannot reach all the others.
+var ErrNoContact = errors.New("no contact")
+
 // chooseFounder returns the index of the node that sets up the cluster: the one that is restoring,
 // or the first one with a backup, or else the first one. hellos has nil for each node that did not
 // answer. The error says why no node may do that yet.
@@ -61,7 +64,7 @@ func chooseFounder(m Members, hellos []*hello) (founder int, err error) {
 		}
 	}
 	if missing != nil {
-		return 0, fmt.Errorf("no contact with %s; a new cluster needs all its nodes, with the same --peers and the same secret", strings.Join(missing, " and "))
+		return 0, fmt.Errorf("%w with %s; a new cluster needs all its nodes, with the same --peers and the same secret", ErrNoContact, strings.Join(missing, " and "))
 	}
 	return founder, nil
 }
@@ -77,6 +80,8 @@ func (n *Node) Join(ctx context.Context) error {
 		err := n.trySetup(ctx)
 		if _, isFinal := errors.AsType[*cli.Ended](err); isFinal {
 			return err
+		} else if err != nil {
+			n.OnSetup(err)
 		}
 		if err != nil && time.Since(loggedAt) > 5*time.Second {
 			loggedAt = time.Now()
@@ -175,6 +180,7 @@ const usersPerChange = 1000
 // restore restores the streams and then the users, so that no hive connects to a partial restore.
 func (n *Node) restore(ctx context.Context) error {
 	n.restoring.Store(true)
+	n.OnSetup(errors.New("restoring the backup"))
 	if err := n.commitSetup(ctx, n.Restore.ID, users.Change{Restoring: n.Restore.ID}); err != nil {
 		return err
 	}
