@@ -171,31 +171,29 @@ func (d *smallDisk) freeAndRecover(c *serverCluster, i int, load *changeLoad) {
 	if d.t.Logf("changes work %v after the disk was freed", took); took > recoverWithin {
 		d.t.Errorf("want at most %v", recoverWithin)
 	}
-	c.waitReady()
+	c.nodes[i].waitReady()
 }
 
-// startOnSmallDisk starts a cluster whose first node has a small disk.
-func startOnSmallDisk(t *testing.T, size int) (*serverCluster, *smallDisk) {
+// startOnSmallDisks starts a cluster in which each node has a small disk.
+func startOnSmallDisks(t *testing.T, size int) (c *serverCluster, disks []*smallDisk) {
 	t.Helper()
-	c := newServerCluster(t, size, nodePorts(t))
-	d := newSmallDisk(t, c.store(0))
-	c.nodes[0] = d.launch(c.nodeArgs(0)...)
-	for i := 1; i < size; i++ {
-		c.start(i)
+	c = newServerCluster(t, size, nodePorts(t))
+	for i := range size {
+		disks = append(disks, newSmallDisk(t, c.store(i)))
+		c.nodes[i] = disks[i].launch(c.nodeArgs(i)...)
 	}
 	c.waitReady()
 	// The test reads the admin's context at the path that it has in the namespace.
 	for _, name := range []string{"admin.json", "admin.nk", "admin.crt"} {
-		if err := os.WriteFile(filepath.Join(d.mount, name), []byte(strings.Join(readLines(t, filepath.Join(d.dir, name)), "\n")), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		c.writeFile("n1/"+name, strings.Join(readLines(t, filepath.Join(disks[0].dir, name)), "\n"))
 	}
-	return c, d
+	return c, disks
 }
 
 func TestServerDisk_OneNode(t *testing.T) {
 	t.Parallel()
-	c, d := startOnSmallDisk(t, 1)
+	c, disks := startOnSmallDisks(t, 1)
+	d := disks[0]
 	operator := c.login("operator")
 	nc := c.connect(operator, nats.MaxReconnects(-1))
 	load := startChangeLoad(t, nc, 10*time.Millisecond)
@@ -222,7 +220,8 @@ func TestServerDisk_OneNode(t *testing.T) {
 // Opening a stream can need a write, and nats-server deletes the stream if that fails.
 func TestServerDisk_StartWhileFull(t *testing.T) {
 	t.Parallel()
-	c, d := startOnSmallDisk(t, 1)
+	c, disks := startOnSmallDisks(t, 1)
+	d := disks[0]
 	operator := c.login("operator")
 	load := startChangeLoad(t, c.connect(operator, nats.MaxReconnects(-1)), 0)
 	load.waitMore(t, 1500) // more than the history of the hive "hot"
@@ -240,13 +239,19 @@ func TestServerDisk_StartWhileFull(t *testing.T) {
 	checkStored(t, c.connect(c.admin(0)), load.acked())
 }
 
+// The full node is the preferred writer, and leads the declarations and the events.
 func TestServerDisk_OneOfThree(t *testing.T) {
 	t.Parallel()
-	c, d := startOnSmallDisk(t, 3)
-	operator, admin := c.login("operator"), c.connect(c.admin(1), c.onlyNode(1))
+	c, disks := startOnSmallDisks(t, 3)
+	full := -1
+	natstest.Eventually(t, startLimit, "one node is the preferred writer", func() bool {
+		full = slices.IndexFunc(c.nodes, func(p *program) bool { return preferredWriters([]*program{p}) == 1 })
+		return full >= 0 && preferredWriters(c.nodes) == 1
+	})
+	d, operator, admin := disks[full], c.login("operator"), c.connect(c.admin(0), c.onlyNode((full+1)%3))
 	c.startHive("h1", "--token", c.asAdmin("user", "add", "hive:h1"))
 	for _, stream := range []string{wire.BucketStream(wire.BucketWanted), wire.StreamEvents} {
-		moveLeader(t, admin, stream, c.hosts[0])
+		moveLeader(t, admin, stream, c.hosts[full])
 	}
 	load := startChangeLoad(t, c.connect(operator, nats.MaxReconnects(-1)), 20*time.Millisecond)
 	load.waitMore(t, 50)
@@ -270,22 +275,40 @@ func TestServerDisk_OneOfThree(t *testing.T) {
 	}
 	d.fill(0)
 	filled := time.Now()
-	natstest.Eventually(t, startLimit, "the node notices", func() bool { return strings.Contains(c.nodes[0].err.String(), "cannot write to its disk") })
+	natstest.Eventually(t, startLimit, "the node notices", func() bool { return strings.Contains(c.nodes[full].err.String(), "cannot write to its disk") })
 	load.waitMore(t, 50)
 	t.Logf("changes work %v after the leader's disk filled", time.Since(filled))
-	d.waitFailed(c, 0, operator, "of 96 MiB free")
+	d.waitFailed(c, full, operator, "of 96 MiB free")
 	checkServing("full")
 
-	c.stop(0, syscall.SIGKILL)
-	d.restartAsUnit(c, 0)
-	d.waitFailed(c, 0, operator, "of 96 MiB free")
+	c.stop(full, syscall.SIGKILL)
+	d.restartAsUnit(c, full)
+	d.waitFailed(c, full, operator, "of 96 MiB free")
 	checkServing("restarted")
 
-	d.freeAndRecover(c, 0, load)
+	d.freeAndRecover(c, full, load)
 	c.waitWhole(operator)
 	load.stop()
-	moveLeader(t, admin, wire.BucketStream(wire.BucketWanted), c.hosts[0]) // so that its copy is checked
+	moveLeader(t, admin, wire.BucketStream(wire.BucketWanted), c.hosts[full]) // so that its copy is checked
 	checkStored(t, admin, load.acked())
+}
+
+// Every node stores the same data, so their disks tend to fill together.
+func TestServerDisk_AllThree(t *testing.T) {
+	t.Parallel()
+	c, disks := startOnSmallDisks(t, 3)
+	operator := c.login("operator")
+	load := startChangeLoad(t, c.connect(operator, nats.MaxReconnects(-1)), 20*time.Millisecond)
+	load.waitMore(t, 50)
+	for _, d := range disks {
+		d.fill(0)
+	}
+	waitStatusShows(t, operator, "3 nodes cannot write to their disks", c.store(0)+" has ", c.store(1)+" has ", c.store(2)+" has ")
+	disks[0].free()
+	disks[0].restartAsUnit(c, 0)
+	disks[1].freeAndRecover(c, 1, load)
+	load.stop()
+	checkStored(t, c.connect(c.admin(0)), load.acked())
 }
 
 // moveLeader makes a server the leader of a stream.
