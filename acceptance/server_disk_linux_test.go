@@ -135,7 +135,7 @@ func waitStatusShows(t *testing.T, user string, texts ...string) {
 		out, err := runQuietly("status", "--context", user)
 		out = strings.Join(strings.Fields(out), " ")
 		if err == nil || strings.Contains(out, "% of") || slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(out, s) }) {
-			return false, fmt.Errorf("want a failure with %q and no share of a limit, got %v: %s", texts, err, out)
+			return false, fmt.Errorf("want a failure with %q and no share of a limit, got: %s", texts, out)
 		}
 		return true, nil
 	})
