@@ -195,8 +195,7 @@ func TestServerDisk_OneNode(t *testing.T) {
 	c, disks := startOnSmallDisks(t, 1)
 	d := disks[0]
 	operator := c.login("operator")
-	nc := c.connect(operator, nats.MaxReconnects(-1))
-	load := startChangeLoad(t, nc, 10*time.Millisecond)
+	load := startChangeLoad(t, c.connect(operator, nats.MaxReconnects(-1)), 10*time.Millisecond)
 	load.waitMore(t, 50)
 	d.fill(12 << 20)
 	waitStatusShows(t, operator, c.hosts[0]+" disk nearly full "+c.store(0)+" has ")
@@ -204,7 +203,6 @@ func TestServerDisk_OneNode(t *testing.T) {
 
 	d.fill(0)
 	d.waitFailed(c, 0, operator, "of 96 MiB free")
-	retry(t, "read on a full disk", func(ctx context.Context) (*wire.Declaration, error) { return client.Declare(nc).View(ctx, "hot") })
 	d.freeAndRecover(c, 0, load)
 
 	d.useUpInodes()

@@ -19,7 +19,7 @@ import (
 // store or Raft log again after an error, and deletes a stream that it fails to open. Therefore:
 //
 //   - After a failed write, the node is not ready until it restarts. It keeps running meanwhile, so
-//     that it can report its disk, and a single node still serves reads.
+//     that it can report its disk.
 //   - It asks for that restart once the disk accepts writes again.
 //   - A node that starts on such a disk runs without JetStream, and so leaves its streams unopened.
 
