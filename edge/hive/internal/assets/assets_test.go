@@ -192,6 +192,28 @@ func TestDownloadResumes(t *testing.T) {
 	}
 }
 
+func TestEarlyCopy(t *testing.T) {
+	f, data := newFixture(t), bytes.Repeat([]byte("0123456"), 3*wire.FileChunk/7+100)
+	spec := f.spec(`"files":{"web":` + f.file(data) + `}`)
+	a := assetsOf(spec)[0]
+	data[0]++
+	if err := f.stage(spec); err == nil || !strings.Contains(err.Error(), "SHA-256") {
+		t.Fatal(err)
+	}
+	if left, _ := os.ReadDir(f.dir); len(left) > 0 {
+		t.Errorf("after a wrong digest, the cache keeps %v", left)
+	}
+	data[0]--
+	f.must(f.Cache.stage(t.Context(), a, f.source, true))
+	if got, _ := os.ReadFile(f.path(a.copyName())); !bytes.Equal(got, data) || !f.isCopy(f.path(a.copyName()), a) {
+		t.Errorf("the download left a copy of %d bytes, want %d", len(got), len(data))
+	}
+	f.freeSpace = func(string) int64 { return diskReserve + a.Size*3/2 }
+	if f.hasSpaceTwice(spec) {
+		t.Error("an early copy may take the space of a download")
+	}
+}
+
 func TestWrongDigest(t *testing.T) {
 	f := newFixture(t)
 	spec := f.spec(`"files":{"web":` + f.file([]byte("right")) + `}`)

@@ -46,11 +46,12 @@ func (c Cache) Stage(ctx context.Context, spec, running agentconfig.Spec, source
 		return err
 	}
 	c.VerifySecrets(ctx, spec, source)
+	copyEarly := c.hasSpaceTwice(spec)
 	for _, a := range assetsOf(spec) {
 		if c.isIntact(a) {
 			continue
 		}
-		if err := c.stage(ctx, a, source); err != nil {
+		if err := c.stage(ctx, a, source, copyEarly); err != nil {
 			return fmt.Errorf("cannot fetch %s: %w", a, withoutPath(err))
 		}
 	}
@@ -73,7 +74,7 @@ func withoutPath(err error) error {
 // must not overlap each other or [Cache.Stage].
 func (c Cache) VerifySecrets(ctx context.Context, spec agentconfig.Spec, source *Source) {
 	for _, a := range assetsOf(spec) {
-		if c.isUnverified(a) && c.stage(ctx, a, source) != nil {
+		if c.isUnverified(a) && c.stage(ctx, a, source, false) != nil {
 			return // the others would probably wait for the same timeout
 		}
 	}
@@ -83,8 +84,8 @@ func (c Cache) isUnverified(a asset) bool {
 	return a.isSecret() && c.recorded(a.key()) == "" && c.isIntact(a)
 }
 
-// stage writes the asset's entry.
-func (c Cache) stage(ctx context.Context, a asset, source *Source) error {
+// stage writes the asset's entry, and with copyEarly also the agent's copy of a large file.
+func (c Cache) stage(ctx context.Context, a asset, source *Source, copyEarly bool) error {
 	if a.isSecret() && a.Secret.Version == "" {
 		return errors.New("it did not exist when the agent was declared; set it, and run muster declare restart")
 	}
@@ -95,7 +96,12 @@ func (c Cache) stage(ctx context.Context, a asset, source *Source) error {
 	}
 	resumable := false
 	if a.SHA256 != "" {
-		resumable, err = c.download(ctx, source, f, a.SHA256, a.Size)
+		var early *earlyCopy
+		if copyEarly {
+			early = c.startEarlyCopy(a, partial)
+		}
+		resumable, err = c.download(ctx, source, f, a.SHA256, a.Size, early.advance)
+		c.finishEarlyCopy(early, a, err)
 	} else {
 		err = c.writeSmall(ctx, source, f, a)
 	}
@@ -134,8 +140,9 @@ func (c Cache) writeSmall(ctx context.Context, s *Source, f *os.File, a asset) (
 }
 
 // download completes f, which may hold the beginning of the file, and verifies it. resumable is true
-// if it failed because of the transfer, so that what f holds is worth keeping.
-func (c Cache) download(ctx context.Context, s *Source, f *os.File, digest string, size int64) (resumable bool, err error) {
+// if it failed because of the transfer, so that what f holds is worth keeping. wrote is told how
+// many bytes f holds after each chunk.
+func (c Cache) download(ctx context.Context, s *Source, f *os.File, digest string, size int64, wrote func(size int64)) (resumable bool, err error) {
 	if size > wire.FileChunk { // small files do not wait for large ones
 		if err := s.downloads.Acquire(ctx, 1); err != nil {
 			return true, err
@@ -186,6 +193,7 @@ func (c Cache) download(ctx context.Context, s *Source, f *os.File, digest strin
 		if offset += int64(len(next.data)); offset%syncEvery == 0 {
 			syncs.TryGo(f.Sync)
 		}
+		wrote(offset)
 	}
 	if hex.EncodeToString(sum.Sum(nil)) != digest {
 		return false, errors.New("its SHA-256 is not the declared one; if this persists, remove the stored file with muster file remove --force, and apply again")
