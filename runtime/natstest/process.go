@@ -115,6 +115,12 @@ func marshalConfig(o *server.Options) ([]byte, error) {
 		conf["jetstream"] = js
 		unhandled.JetStream, unhandled.JetStreamMaxStore = false, 0
 	}
+	if o.PingInterval > 0 {
+		conf["ping_interval"], unhandled.PingInterval = o.PingInterval.String(), 0
+	}
+	if o.MaxPingsOut > 0 {
+		conf["ping_max"], unhandled.MaxPingsOut = o.MaxPingsOut, 0
+	}
 	if o.MaxPayload > 0 {
 		conf["max_payload"], unhandled.MaxPayload = o.MaxPayload, 0
 	}
