@@ -68,7 +68,7 @@ func (r *Relay) SetRate(mbits float64) { r.bytesPerSecond.Store(int64(mbits * 1e
 
 // serve relays one connection. When one side has closed, it discards what that side has not received.
 func (r *Relay) serve(ctx context.Context, client net.Conn, target string) {
-	defer client.Close() //nolint:errcheck // nothing is left to send
+	defer client.Close()
 	server, err := network.Dial(ctx, "tcp", target)
 	if err != nil {
 		return
