@@ -285,6 +285,7 @@ var joinErrorCodes = map[wire.Code]struct {
 	"ChangeInProgress":                   {409, false},
 	"NoSubnetLeft":                       {409, false},
 	"TooFewMembers":                      {503, true},
+	"RecordBehind":                       {409, false},
 	"StaleGeneration":                    {409, false},
 }
 

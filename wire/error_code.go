@@ -98,6 +98,9 @@ const (
 	// TooFewMembers means that too few sleds respond to recover the rack's secret from their
 	// shares, or that none of the responding sleds would remain a member. It is retryable.
 	TooFewMembers Code = "TooFewMembers"
+	// RecordBehind means that a rack's sleds have a newer state than its record, as after a restore.
+	// join.adopt updates the record.
+	RecordBehind Code = "RecordBehind"
 )
 
 // Error codes of the resolve service, which provides service discovery: it maps the name of a
@@ -227,6 +230,7 @@ var codeInfos = map[Code]codeInfo{
 	ChangeInProgress:                   {409, false},
 	NoSubnetLeft:                       {409, false},
 	TooFewMembers:                      {503, true},
+	RecordBehind:                       {409, false},
 	InitializationFailed:               {409, false},
 
 	ServiceNotFound: {404, false},

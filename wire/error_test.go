@@ -33,7 +33,7 @@ var contract = map[string]row{
 	"LeaseExpired": {410, false}, "TooLarge": {413, false}, "CorruptRecord": {500, false}, "Internal": {500, false},
 	"Busy": {503, true}, "Contended": {503, true}, "Unavailable": {503, true},
 	"NotResolvedYet": {503, true}, "TooStale": {503, true}, "DeadlineExceeded": {504, true},
-	"ChangeInProgress": {409, false}, "NoSubnetLeft": {409, false}, "TooFewMembers": {503, true},
+	"ChangeInProgress": {409, false}, "NoSubnetLeft": {409, false}, "TooFewMembers": {503, true}, "RecordBehind": {409, false},
 	"RolloutNotFound": {404, false}, "RolloutState": {409, false},
 	"RecordNotFound": {404, false}, "FunctionRunning": {409, false}, "HopLimitExceeded": {409, false},
 	"AppNotFound": {404, false}, "AppState": {409, false}, "FileNotFound": {404, false}, "DigestMismatch": {400, false},

@@ -41,6 +41,10 @@ const (
 	// [SledReset], the sled must have no later epoch. On [SledShare], the header is no
 	// precondition, but states the epoch that the requester has committed.
 	HeaderEpoch = "Muster-Epoch"
+	// HeaderLastCommitted, on [SledCommit], carries the epoch that the sled has last committed, or 0.
+	// If that is correct, the sled commits the requested epoch even if it has a higher one, and
+	// treats every higher one as only prepared.
+	HeaderLastCommitted = "Muster-Last-Committed"
 	// HeaderRackID is a precondition on the sled's rack. On [SledNetwork], the sled must belong to
 	// this rack. On [SledCoordinatorStatus], the sled must be the rack's coordinator.
 	HeaderRackID = "Muster-Rack-Id"

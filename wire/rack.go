@@ -91,6 +91,15 @@ type RackWasReset struct {
 type Racks struct {
 	Racks []RackLine `json:"racks"`
 	Next  string     `json:"next"` // [Page.After] for the next page; "" on the last page
+	// Unrecorded is set on the first page only.
+	Unrecorded []UnrecordedRack `json:"unrecorded,omitempty"`
+}
+
+// UnrecordedRack is a rack that has no record, although sleds hold shares of its secret. A restore
+// of an older backup or a forced reset leaves such sleds.
+type UnrecordedRack struct {
+	RackID string      `json:"rack_id"`
+	Sleds  []Baseboard `json:"sleds"` // those that respond
 }
 
 // RackLine is one entry of [Racks].
@@ -151,7 +160,7 @@ type RackStatus struct {
 	State             string        `json:"state"`
 	Rack              string        `json:"rack"`
 	ID                string        `json:"id,omitempty"`                 // of the join or initialization
-	Message           string        `json:"message,omitempty"`            // explains an error state or a pending reset
+	Message           string        `json:"message,omitempty"`            // what is wrong with the rack as a whole
 	Generation        uint64        `json:"generation,omitempty"`         // of the network config in effect
 	WrittenGeneration uint64        `json:"written_generation,omitempty"` // latest that all sleds have stored
 	Missing           []Baseboard   `json:"missing,omitempty"`            // sleds that the join is waiting for

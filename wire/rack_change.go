@@ -30,6 +30,17 @@ type RackConfirm struct {
 	Generation uint64 `json:"generation"` // from the reply to join.configure
 }
 
+// RackAdopt is the request body of join.adopt, which updates or creates a rack's record from what
+// its sleds store.
+type RackAdopt struct {
+	// RackID selects an [UnrecordedRack]. It may be omitted if the rack has a record, or if there is
+	// only one unrecorded rack.
+	RackID string `json:"rack_id,omitempty"`
+	// Force gives up the newest secret if too few sleds respond with a share of it, and continues
+	// with the newest epoch of which enough do.
+	Force bool `json:"force,omitempty"`
+}
+
 // Values of [RackChange.Kind] and [RackChanged.Kind].
 const (
 	ChangeMembers = "members" // requested with join.members

@@ -24,6 +24,7 @@ const (
 	SledStart             = "start"              // see [StartSled]
 	SledNetwork           = "network"            // see [SledNetworkConfig]
 	SledReset             = "reset"              // see [SledForget]
+	SledRackState         = "rack-state"         // returns what the sled stores of its rack, except its shares
 )
 
 // Identity describes a sled and its progress in joining a rack. It is the reply to [SledIdentity],
@@ -43,6 +44,17 @@ type Identity struct {
 	Started bool `json:"started"`
 	// NetworkGeneration is the generation of the stored network config, or 0 if there is none.
 	NetworkGeneration uint64 `json:"network_generation"`
+
+	// SledID is the ID from the sled's [StartSled] request, if it has one. Older releases set
+	// neither it nor the next four fields.
+	SledID string `json:"sled_id,omitzero"`
+	// ConfirmedGeneration is the generation of the sled's newest config that is not on trial.
+	ConfirmedGeneration uint64 `json:"confirmed_generation,omitzero"`
+	// TriedGeneration is the generation that the sled has on trial, or last rolled back.
+	TriedGeneration uint64 `json:"tried_generation,omitzero"`
+	// FailingHook is "start", "network" or "leave" while that hook fails or hangs, and HookError says how.
+	FailingHook string `json:"failing_hook,omitzero"`
+	HookError   string `json:"hook_error,omitzero"`
 
 	// Slot is the sled's physical position in its rack, if configured.
 	Slot *int `json:"slot,omitzero"`

@@ -2,6 +2,7 @@ package sled
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"muster/functions/join/quorum"
@@ -67,6 +68,7 @@ func (s *Sled) runEpoch(ctx context.Context, c *coordination) error {
 	log := s.log.With("rack", c.request.RackID, "epoch", c.request.Epoch)
 	log.Info("distributing key shares", "members", len(c.config.Members))
 	dist := newDistribution(c.config, s.state.Load().key.Public())
+	dist.base = epochOrZero(c.request.LastCommittedEpoch)
 	dist.onIdentity(s.Baseboard, s.state.Load().identity())
 	results := make(chan stepResult)
 	recheck := time.NewTicker(recheckInterval)
@@ -85,7 +87,7 @@ func (s *Sled) runEpoch(ctx context.Context, c *coordination) error {
 		s.progress.Store(&progress{coordination: c, acked: dist.acks(), refusals: dist.refusals()})
 		switch {
 		case dist.superseded:
-			log.Warn("stopped coordinating: a member has seen a higher epoch")
+			log.Warn("stopped coordinating: a member has a newer epoch")
 			return s.updateIfCurrent(c, func(cur *state) (*state, error) { return cur.abandonCoordination(), nil })
 		case dist.committed: // a commit implies that every member has prepared, including this sled
 			log.Info("a member has already committed the epoch")
@@ -197,6 +199,11 @@ func (s *Sled) recoverAndDeal(ctx context.Context, c *coordination) error {
 		recovered, err := cur.recoverSecret(ctx, last, s.request, func(b wire.Baseboard, err error) {
 			log.Warn("cannot fetch a member's key share; will retry", "member", b, "cause", err)
 		})
+		for _, b := range recovered.from {
+			if newer := fetchCommittedEpoch(ctx, s.request, b, c.request.RackID); newer > last {
+				err = fmt.Errorf("sled %s has committed epoch %d, whose secret the new epoch would lose", b, newer)
+			}
+		}
 		if err != nil {
 			done <- err
 			return

@@ -49,13 +49,14 @@ const (
 // shares with a member that was prepared under a new key.
 type distribution struct {
 	epoch       uint64
+	base        uint64 // the committed epoch whose secrets this one preserves; 0 if none
 	rackID      string
 	members     []wire.Baseboard
 	keys        map[wire.Baseboard]string // the exchange keys known so far
 	keysVersion int                       // starts at 1 and increases whenever keys changes
 	peers       map[wire.Baseboard]*peer
 	polled      bool // the control plane is still polling for this epoch's progress; if false, only probes are sent
-	superseded  bool // a member has prepared a higher epoch, or rejected this one as stale
+	superseded  bool // this epoch can never be committed, or must not be; see onIdentity
 	committed   bool // a member has committed this epoch
 }
 
@@ -70,6 +71,7 @@ type peer struct {
 	failures        int       // failures since its last ack or recheckAll; determines the backoff
 	retryAt         time.Time // earliest time for the next request
 	lastError       string    // text of the last error, to avoid logging it repeatedly
+	conflicted      bool      // it has rejected a prepare with EpochConflict
 	refusal         string    // its error reply to the last prepare; "" if none
 }
 
@@ -182,8 +184,13 @@ func (d *distribution) onIdentity(b wire.Baseboard, id wire.Identity) {
 	} else {
 		m.ackedVersion = 0
 	}
-	d.superseded = d.superseded || sameRack && epochOrZero(id.PreparedEpoch) > d.epoch
-	d.committed = d.committed || sameRack && epochOrZero(id.CommittedEpoch) == d.epoch
+	if committed := epochOrZero(id.CommittedEpoch); sameRack {
+		d.committed = d.committed || committed == d.epoch
+		// A record that was restored from a backup can request an epoch that would lose a newer secret,
+		// or one whose number a member has already prepared with other shares.
+		mistaken := committed != d.epoch && (committed > d.base || m.conflicted && prepared)
+		d.superseded = d.superseded || mistaken || epochOrZero(id.PreparedEpoch) > d.epoch
+	}
 	m.probed, m.needsProbe = true, false
 	m.attemptsAtReply, m.retryAt = m.attempts, time.Time{} // failures is not reset until the member acks
 }
@@ -209,7 +216,7 @@ func (d *distribution) onFailure(s step, err error, now time.Time) (isNewError b
 		d.superseded = d.superseded || rejected && e.Code == wire.StaleEpoch
 	}
 	if s.keysVersion != 0 && rejected {
-		m.refusal = string(e.Code) + ": " + e.Message
+		m.refusal, m.conflicted = string(e.Code)+": "+e.Message, e.Code == wire.EpochConflict
 	}
 	m.probed, m.needsProbe = true, true
 	m.retryAt = now.Add(backoff.After(m.failures, retryMin, retryMax))

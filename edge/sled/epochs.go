@@ -1,6 +1,7 @@
 package sled
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -165,6 +166,31 @@ func (s *state) commit(r quorum.Commit) (*state, error) {
 		return nil, errNotPrepared(r.Epoch)
 	}
 	return s.withCommitted(r.Epoch), nil
+}
+
+// recommit makes r.Epoch the last committed epoch in place of last, whatever higher epochs this
+// sled has. Those become prepared epochs again, so no share is erased before a new epoch commits. A
+// sled without a share of r.Epoch only does the latter.
+func (s *state) recommit(r quorum.Commit, last uint64) (*state, error) {
+	if err := cmp.Or(checkRackAndEpoch(r.RackID, r.Epoch), s.checkRack(r.RackID)); err != nil {
+		return nil, err
+	}
+	switch actual := s.lastCommitted(); {
+	case actual == r.Epoch, actual < r.Epoch && s.epochs[r.Epoch] == nil:
+		return s, nil
+	case actual != last:
+		return nil, errStaleEpoch(actual)
+	}
+	next := s.clone()
+	for epoch, e := range s.epochs {
+		if epoch > r.Epoch {
+			next.epochs[epoch] = &epochState{config: e.config, share: e.share, keys: e.keys}
+		}
+	}
+	if s.epochs[r.Epoch] == nil {
+		return next, nil
+	}
+	return next.withCommitted(r.Epoch), nil
 }
 
 // mayHaveMissedCommit reports whether r requests a share of an epoch that this sled has prepared

@@ -1,9 +1,12 @@
 package sled
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -133,6 +136,24 @@ func (r *hookRun) errUnfinished() error {
 		message = "the request is saved and the sled's hook command is queued behind another; retry to get the result"
 	}
 	return wire.Errorf(wire.DeadlineExceeded, "%s", message).With("outcome", wire.Recorded)
+}
+
+// failure describes a needed run that has failed or is taking long, and names its kind.
+func (h *hookRunner) failure() (kind, problem string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, key := range slices.Sorted(maps.Keys(h.runs)) {
+		r := h.runs[key]
+		kind, _, _ = strings.Cut(key, " ")
+		switch err := cmp.Or(r.err, r.prevErr); {
+		case !r.needed():
+		case err != nil:
+			return kind, wire.AsError(err).Message
+		case r.running.Load() && time.Since(r.createdAt) >= slowRunAfter:
+			return kind, "the on-" + kind + " command has not finished after a minute"
+		}
+	}
+	return "", ""
 }
 
 // hasQueued reports whether a needed run whose key starts with kind is waiting to execute.

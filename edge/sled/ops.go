@@ -74,6 +74,9 @@ func (s *Sled) Function() runtime.Function {
 			runtime.NewOp[wire.SledForget, struct{}](runtime.Op{
 				Name: wire.SledReset, Codes: []wire.Code{wire.WrongRack, wire.StaleEpoch}, Description: "erases this sled's rack membership",
 			}, s.reset),
+			runtime.NewOp[struct{}, quorum.RackState](runtime.Op{
+				Name: wire.SledRackState, Added: true, Description: "returns what this sled stores of its rack, except its shares",
+			}, s.rackState),
 		},
 	}
 }
@@ -99,11 +102,16 @@ func (s *Sled) identity(_ context.Context, r *runtime.Request[struct{}]) (any, e
 
 // currentIdentity returns the identity from the persistent state, plus the fields that are not
 // stored: the sled's slot in the rack, the name of the hive (a daemon that runs workloads) in this
-// process, if any, and whether a duplicate was detected.
+// process, if any, whether a duplicate was detected, and the error of a failing hook.
 func (s *Sled) currentIdentity() wire.Identity {
 	id := s.state.Load().identity()
 	id.Slot, id.Hive, id.Twin = s.Slot, s.Hive, s.hasDuplicate.Load()
+	id.FailingHook, id.HookError = s.hooks.failure()
 	return id
+}
+
+func (s *Sled) rackState(context.Context, *runtime.Request[struct{}]) (any, error) {
+	return s.state.Load().rackState(), nil
 }
 
 // reconfigure makes this sled the coordinator of an epoch and replies once the request is saved.
@@ -201,7 +209,16 @@ func (s *Sled) applyPrepare(ctx context.Context, r quorum.Prepare) error {
 }
 
 func (s *Sled) commit(ctx context.Context, r *runtime.Request[quorum.Commit]) (any, error) {
-	err := s.updateForRequest(ctx, func(cur *state) (*state, error) { return cur.commit(r.Body) })
+	last, err := uintHeader(r.Header, wire.HeaderLastCommitted)
+	if err != nil {
+		return nil, err
+	}
+	err = s.updateForRequest(ctx, func(cur *state) (*state, error) {
+		if nats.Header(r.Header).Get(wire.HeaderLastCommitted) != "" {
+			return cur.recommit(r.Body, last)
+		}
+		return cur.commit(r.Body)
+	})
 	return quorum.Committed{Status: quorum.StatusCommitted}, err
 }
 

@@ -189,7 +189,7 @@ func TestBus_Schema(t *testing.T) {
 		if err := json.Unmarshal(f.raw(board(1), "schema", "").Data, &schemas); err != nil {
 			t.Fatal(err)
 		}
-		if got := schemas.Ops["coordinator-status"].Subject; schemas.Function != "sled" || len(schemas.Ops) != 10 || got != "muster.sled.913-0000019.2FAKE001.coordinator-status" {
+		if got := schemas.Ops["coordinator-status"].Subject; schemas.Function != "sled" || len(schemas.Ops) != 11 || got != "muster.sled.913-0000019.2FAKE001.coordinator-status" {
 			t.Errorf("%+v", schemas)
 		}
 	})

@@ -129,7 +129,26 @@ func (s *state) identity() wire.Identity {
 	if e := s.lastCommitted(); e != 0 {
 		id.CommittedEpoch = &e
 	}
+	id.SledID, id.ConfirmedGeneration, id.TriedGeneration = s.membership().ID, s.confirmedNetwork().Generation, s.rolledBack.Generation
+	if s.trial != nil {
+		id.TriedGeneration = s.network.generation
+	}
 	return id
+}
+
+// rackState returns what the control plane needs to rebuild the rack's record.
+func (s *state) rackState() quorum.RackState {
+	r := quorum.RackState{Identity: s.identity(), HighestEpoch: s.highestEpoch()}
+	for _, e := range slices.Sorted(maps.Keys(s.epochs)) {
+		r.Epochs = append(r.Epochs, quorum.HeldEpoch{Config: s.epochs[e].config, Committed: s.epochs[e].committed})
+	}
+	if s.agent != nil {
+		r.Start = new(s.membership())
+	}
+	if n := s.confirmedNetwork(); n.Config != nil {
+		r.Network = &n
+	}
+	return r
 }
 
 // sortedKeys converts keys to a list that is sorted by member.

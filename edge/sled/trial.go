@@ -55,6 +55,8 @@ func (s *state) acceptNetwork(r wire.SledNetworkConfig, now wire.SledClock, noHo
 		return nil, s.rolledBack.err()
 	case s.network != nil && s.network.generation == r.Generation:
 		return next, nil // a repeat neither extends the trial nor undoes a confirmation
+	case t.Back.Generation < s.confirmedNetwork().Generation: // the sender's record is out of date
+		return nil, errStaleGeneration(s.confirmedNetwork().Generation)
 	// Until is the deadline, as a reading of one sled process's clock. It is meaningless to any
 	// other process, such as this sled after a restart.
 	case t.Until.Process != now.Process || t.Until.MS <= now.MS:
@@ -63,6 +65,17 @@ func (s *state) acceptNetwork(r wire.SledNetworkConfig, now wire.SledClock, noHo
 	// Back is the last confirmed config, which the control plane sends along.
 	next.trial = &trial{fallback: t.Back, deadline: time.Duration(t.Until.MS) * time.Millisecond}
 	return next, nil
+}
+
+// confirmedNetwork returns the newest config that is not on trial, or the zero value.
+func (s *state) confirmedNetwork() wire.RackNetwork {
+	switch {
+	case s.trial != nil:
+		return s.trial.fallback
+	case s.network != nil:
+		return wire.RackNetwork{Generation: s.network.generation, Config: s.network.config}
+	}
+	return wire.RackNetwork{}
 }
 
 // rollBack ends the trial of the given generation and makes the fallback the desired config. It

@@ -153,3 +153,23 @@ func (k *MemberKey) UnmarshalJSON(data []byte) error {
 }
 
 var errKeyPair = errors.New("want a two-element array: a baseboard and an exchange key")
+
+// RackState is the reply to [wire.SledRackState]: what a sled stores of its rack, except its shares
+// and its private key.
+type RackState struct {
+	Identity wire.Identity `json:"identity"`
+	// Epochs lists the epochs of which the sled holds a share, in ascending order.
+	Epochs []HeldEpoch `json:"epochs"`
+	// HighestEpoch is the highest epoch that the sled has prepared or coordinated.
+	HighestEpoch uint64 `json:"highest_epoch"`
+	// Start is nil until the sled has accepted a start request.
+	Start *wire.StartSledBody `json:"start,omitzero"`
+	// Network is the newest config that is not on trial, including its BGP keys.
+	Network *wire.RackNetwork `json:"network,omitzero"`
+}
+
+// HeldEpoch is an epoch of which a sled holds a share.
+type HeldEpoch struct {
+	Config    Configuration `json:"config"`
+	Committed bool          `json:"committed"`
+}
