@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -16,15 +15,10 @@ import (
 	"muster/wire"
 )
 
-// restoreBackup replaces the cluster with a restore of the file "backup".
+// restoreBackup also reconnects c.js.
 func (c *appCluster) restoreBackup() {
 	c.t.Helper()
-	c.stop(0, syscall.SIGTERM)
-	secret, err := os.ReadFile(c.store(0) + "/secret")
-	if err != nil || os.RemoveAll(c.store(0)) != nil {
-		c.t.Fatal(err)
-	}
-	c.start(0, "--restore", c.path("backup"), "--secret-file", c.writeFile("secret", string(secret))).waitReady()
+	c.serverCluster.restoreBackup()
 	c.js, _ = jetstream.New(c.connect(c.admin(0))) // fails only for invalid options
 }
 

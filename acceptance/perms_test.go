@@ -114,6 +114,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 		if code := unlock.waitExit(startLimit); code != 0 {
 			t.Errorf("unlock: exit %d", code)
 		}
+		mustRequest(t, operator, "muster.join.adopt.r1", "").mustSucceed(t)
 		mustRequest(t, operator, "muster.join.reset.r1", `{"confirm":"r1"}`).mustDecode(t, &wire.RackWasReset{})
 		for _, p := range all[len(serving):] {
 			if status, body := fetch(t, p.httpAddress()+"/readyz"); status != 200 {

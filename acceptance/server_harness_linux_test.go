@@ -135,6 +135,17 @@ func (c *serverCluster) stop(i int, s syscall.Signal) {
 	}
 }
 
+// restoreBackup replaces a cluster of one node with a restore of the file "backup".
+func (c *serverCluster) restoreBackup() {
+	c.t.Helper()
+	c.stop(0, syscall.SIGTERM)
+	secret, err := os.ReadFile(c.store(0) + "/secret")
+	if err != nil || os.RemoveAll(c.store(0)) != nil {
+		c.t.Fatal(err)
+	}
+	c.start(0, "--restore", c.path("backup"), "--secret-file", c.writeFile("secret", string(secret))).waitReady()
+}
+
 // run runs a muster command to its end.
 func (c *serverCluster) run(args ...string) *program {
 	c.t.Helper()

@@ -21,8 +21,8 @@ type JoinCalls struct{ f function } // f holds the NATS connection and the servi
 func Join(nc *nats.Conn) JoinCalls { return JoinCalls{function{nc, wire.Join}} }
 
 // Start begins a rack's join. It returns once the service has stored the request, without waiting
-// for the sleds. Until Complete is called, another call of Start corrects the join: it replaces the
-// list of sleds and the network config.
+// for the sleds. Another call of Start corrects the join: it replaces the list of sleds until they
+// have committed, and the network config until Complete is called.
 func (c JoinCalls) Start(ctx context.Context, rack string, body wire.JoinRequest) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "start", body, rack)
 }
@@ -32,8 +32,8 @@ func (c JoinCalls) Status(ctx context.Context, rack string) (*wire.RackStatus, e
 	return read[wire.RackStatus](ctx, c.f, "status", nil, rack)
 }
 
-// Complete makes the join's sleds and network config final, so that Start can no longer correct
-// them, and waits for the join to finish. It returns the generation of the network config that
+// Complete makes the join's network config final, so that Start can no longer correct it, and waits
+// for the join to finish. It returns the generation of the network config that
 // every sled has stored. If Complete times out, call it again.
 func (c JoinCalls) Complete(ctx context.Context, rack string) (*wire.JoinCompleted, error) {
 	return call[wire.JoinCompleted](ctx, c.f, "complete", nil, rack)
@@ -74,6 +74,12 @@ func (c JoinCalls) Configure(ctx context.Context, rack string, body wire.RackCon
 // the trial has timed out.
 func (c JoinCalls) Confirm(ctx context.Context, rack string, body wire.RackConfirm) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "confirm", body, rack)
+}
+
+// Adopt updates or creates a rack's record from what its sleds store, as is necessary after a
+// restore of an older backup.
+func (c JoinCalls) Adopt(ctx context.Context, rack string, body wire.RackAdopt) (*wire.JoinStarted, error) {
+	return call[wire.JoinStarted](ctx, c.f, "adopt", body, rack)
 }
 
 // Reset makes every sled of the rack erase its data for the rack, including its share of the

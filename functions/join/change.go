@@ -51,7 +51,7 @@ func (f *function) runChange(ctx context.Context, rack string, from store.Origin
 			continue
 		}
 		if err != nil {
-			return wire.JoinStarted{}, err
+			return wire.JoinStarted{}, adviseAdopt(rack, err)
 		}
 		generation, err := strconv.ParseUint(string(result.Note), 10, 64)
 		return wire.JoinStarted{Rack: rack, ID: result.Doc.ID, Generation: generation, Changed: result.Changed}, err
@@ -110,8 +110,7 @@ const (
 // some sleds did not reply (NeedsSilent), it repeats the requests until they do, or until
 // pollMargin before ctx's deadline.
 func (f *function) pollMembers(ctx context.Context, base *machine.Record, peers []wire.Baseboard) []machine.Answer {
-	asks := machine.Each(base.Concerned(), wire.SledIdentity, nil)
-	answers := f.sendAll(ctx, asks)
+	answers := f.askIdentities(ctx, base, base.Concerned())
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return answers
@@ -119,7 +118,7 @@ func (f *function) pollMembers(ctx context.Context, base *machine.Record, peers 
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(-pollMargin))
 	defer cancel()
 	for base.NeedsSilent(peers, answers) && ctxtime.Sleep(ctx, pollPause) {
-		next := f.sendAll(ctx, asks)
+		next := f.askIdentities(ctx, base, base.Concerned())
 		if ctx.Err() != nil && base.NeedsSilent(peers, next) {
 			break // a poll that was cut short may list healthy sleds as unresponsive
 		}
@@ -146,7 +145,11 @@ func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfi
 	}
 	rack := r.IDs[0]
 	return f.runChange(ctx, rack, r.Origin, func(base *machine.Record) (rackResult, error) {
-		config, err := f.stageNextConfig(ctx, rack, base, r.Body.RackNetworkConfig, within > 0)
+		answers := f.askIdentities(ctx, base, base.Peers)
+		if err := f.checkCurrent(ctx, rack, base, answers); err != nil {
+			return rackResult{}, err
+		}
+		config, err := f.stageNextConfig(ctx, rack, base, r.Body.RackNetworkConfig, within > 0, answers)
 		if err != nil {
 			return rackResult{}, err
 		}
@@ -164,7 +167,7 @@ func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfi
 // stageNextConfig validates c and stores it in the bucket f.Networks under the next generation. If
 // c equals the config in force, it stores nothing and returns generation 0. Where c has a redacted
 // BGP authentication key, the same peer's key from the config in force is used.
-func (f *function) stageNextConfig(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, onTrial bool) (stagedConfig, error) {
+func (f *function) stageNextConfig(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, onTrial bool, answers []machine.Answer) (stagedConfig, error) {
 	if err := base.Unconfigurable(); err != nil { // the rack's state allows no new config
 		return stagedConfig{}, err
 	}
@@ -184,7 +187,7 @@ func (f *function) stageNextConfig(ctx context.Context, rack string, base *machi
 		return stagedConfig{}, invalidRequest(problems)
 	}
 	if onTrial {
-		if err := f.checkTrialPossible(ctx, rack, base, c); err != nil {
+		if err := f.checkTrialPossible(ctx, rack, base, c, answers); err != nil {
 			return stagedConfig{}, err
 		}
 	}
@@ -199,7 +202,7 @@ const trialOverhead = 512
 // checkTrialPossible returns an error if a sled that replies is too old to support trials, or if
 // the request that starts the trial on a sled would be too large. That request carries both c and
 // the config to roll back to.
-func (f *function) checkTrialPossible(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig) error {
+func (f *function) checkTrialPossible(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, answers []machine.Answer) error {
 	rollback, err := f.readConfig(ctx, rack, base.Accepted)
 	if err != nil {
 		return err
@@ -211,9 +214,7 @@ func (f *function) checkTrialPossible(ctx context.Context, rack string, base *ma
 	if limit := min(payload.Max, f.Networks.MaxValue()) - trialOverhead; len(encoded) > limit {
 		return store.TooLarge("the trial config together with the rollback config", len(encoded), limit)
 	}
-	// A request with the body SledAsker makes a sled that supports trials include its clock in the
-	// reply. Untriable returns an error if a reply has no clock.
-	return machine.Untriable(f.sendAll(ctx, machine.Each(base.Peers, wire.SledIdentity, wire.SledAsker{})))
+	return machine.Untriable(answers)
 }
 
 // confirm handles join.confirm, which makes the config on trial permanent.

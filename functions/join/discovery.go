@@ -70,6 +70,7 @@ func newSledDiscovery(f *function) *sledDiscovery {
 	d := &sledDiscovery{f: f, sleds: map[wire.Baseboard]announcement{}, racks: map[string]*trackedRack{}}
 	if f.racks != nil { // nil if the function is only being described, not served
 		d.incoming = make(chan wire.Revision, announcementQueueSize)
+		f.adopted = make(chan machine.Rival, announcementQueueSize)
 	}
 	return d
 }
@@ -92,6 +93,11 @@ func (d *sledDiscovery) run(ctx context.Context) {
 			return
 		case r := <-d.incoming:
 			if d.observe(r, d.f.Now()); next == nil {
+				next = time.After(reconcileDelay)
+			}
+		case a := <-d.f.adopted:
+			if rack := d.racks[a.RackID]; rack != nil {
+				rack.name, rack.dirty = a.Name, true
 				next = time.After(reconcileDelay)
 			}
 		case <-next:
@@ -141,6 +147,7 @@ func (d *sledDiscovery) reconcile(ctx context.Context, now time.Time) (runAgain 
 			d.racks[id].dirty = d.racks[id].dirty || epoch < d.racks[id].epoch
 		}
 	}
+	d.f.announced.Store(&announced{maps.Clone(d.sleds), sledsByRack})
 	maps.DeleteFunc(d.racks, func(id string, _ *trackedRack) bool { return sledsByRack[id] == nil })
 	if d.resolveNames(ctx, now) != nil {
 		return true
@@ -212,7 +219,8 @@ func (d *sledDiscovery) reconcileRack(ctx context.Context, id string, rack *trac
 	// During a membership change, the record lists the removed sleds only after the commit. If the
 	// commit is in progress, keep the rack dirty, so that the next pass reads the record again.
 	rack.dirty = base.Change != nil && base.State == machine.Committing
-	if base.Unchangeable() != nil { // the rack has not joined or is being reset
+	// A record that is behind does not know who the members are.
+	if base.Unchangeable() != nil || len(d.f.announcedAhead(base)) > 0 {
 		return nil
 	}
 	rack.epoch, rack.expunged = max(rack.epoch, *base.LastCommitted), base.Expunged

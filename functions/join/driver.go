@@ -68,6 +68,10 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 	if len(asks) == 0 || base.Revision > a.Revision {
 		return spec.Progress{}
 	}
+	// A sled that the record does not list can show that a new epoch would lose a secret.
+	if s := base.Doc.State; (s == machine.Requested || s == machine.Starting) && len(f.announcedAhead(base.Doc)) > 0 {
+		return spec.Progress{Wait: machine.Retry(a.N)}
+	}
 	// Back off before choosing another coordinator if the last one rejected the role.
 	if wait := base.Doc.Pause() - a.Age; wait > 0 {
 		return spec.Progress{Wait: wait}
@@ -208,6 +212,9 @@ func (f *function) sendOne(ctx context.Context, a machine.Ask) machine.Answer {
 	case wire.SledIdentity:
 		out.Identity = &wire.Identity{}
 		reply = out.Identity
+	case wire.SledRackState:
+		out.State = &quorum.RackState{}
+		out.Identity, reply = &out.State.Identity, out.State
 	case wire.SledCoordinatorStatus:
 		out.Status = &quorum.CoordinatorStatus{}
 		reply = out.Status
@@ -231,14 +238,14 @@ func (f *function) sendOne(ctx context.Context, a machine.Ask) machine.Answer {
 		return machine.Silent(a)
 	case err != nil:
 		out.Err = wire.AsError(err)
-	case a.Op == wire.SledIdentity && out.Identity.Baseboard != a.To:
+	case out.Identity != nil && out.Identity.Baseboard != a.To:
 		out.Err = wire.Errorf(wire.Internal, "the sled replied with an identity that is not its own")
 	case a.Op == wire.SledCommit && committed.Status != quorum.StatusCommitted,
 		a.Op == wire.SledNetwork && done.Generation != n.Generation:
 		out.Err = wire.Errorf(wire.Internal, "the sled's reply is not a valid ack")
 	}
 	if out.Err != nil {
-		out.Identity, out.Status = nil, nil
+		out.Identity, out.Status, out.State = nil, nil, nil
 	}
 	return out
 }

@@ -25,14 +25,15 @@
 //     its state. A join finishes only after all sleds have acked the config in one round of
 //     requests, except that a few that acked earlier and have since gone silent may be skipped.
 //   - If two racks list the same sled, only one of them gets it.
+//   - A record that is behind its sleds, as after a restore, starts no epoch, accepts no config and
+//     erases no sled. An adopt request rebuilds it from the sleds (adopt.go).
 //
 // # Failure handling
 //
 // Requests to unresponsive sleds are retried, an unresponsive coordinator is replaced, and other
 // replicas take over the work of a failed replica. If a sled loses its share while an epoch is being
-// committed, it receives a share in a new epoch. That is not possible if too few other sleds have
-// committed to keep the secret recoverable, or if the loss occurs after all sleds have committed.
-// The join is then blocked until an operator resets the rack.
+// committed, it receives a share in a new epoch. After a later loss, a members request starts that
+// epoch, and can replace sleds that are gone. It needs a threshold of the shares.
 package join
 
 import (
@@ -78,8 +79,10 @@ type function struct {
 	racks        *store.Store[*machine.Record]
 	requestSlots chan struct{} // semaphore that limits concurrent requests to sleds
 
-	completions chan string // names of racks for watchCompletions to monitor
+	completions chan string        // names of racks for watchCompletions to monitor
+	adopted     chan machine.Rival // racks whose removed sleds and hives sledDiscovery must reconcile
 
+	announced   atomic.Pointer[announced]   // written by sledDiscovery
 	subnetCache atomic.Pointer[subnetIndex] // used by racksSharingSubnet
 }
 
@@ -118,7 +121,8 @@ func New(deps Deps) spec.Function {
 		},
 		// Asks lists the requests that the function sends. Added, here and in the ops, marks a
 		// permission that the NATS users of older releases lack.
-		Asks:   append(sledOps(), spec.Ask{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "label", "*"), Added: true}),
+		Asks: append(sledOps(), spec.Ask{Function: wire.Sled, Subject: wire.SledSubjects(wire.SledRackState), Added: true},
+			spec.Ask{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "label", "*"), Added: true}),
 		Glance: statusSection, // the function's section of `muster status`
 		Gauges: []spec.Gauge{f.racksByState()},
 		Workers: []spec.Worker{{
@@ -160,7 +164,7 @@ func New(deps Deps) spec.Function {
 			}, f.network),
 			spec.NewOp[wire.RackMembers, wire.JoinStarted](spec.Op{
 				Name: "members", IDs: rack, Changes: true, Added: true,
-				Codes:       changeCodes(wire.ChangeInProgress, wire.MembershipChangeNoLongerAllowed, wire.TooFewMembers, wire.NoSubnetLeft),
+				Codes:       changeCodes(wire.ChangeInProgress, wire.MembershipChangeNoLongerAllowed, wire.TooFewMembers, wire.NoSubnetLeft, wire.RecordBehind),
 				Description: "sets the sleds of a joined rack, adding and removing members while preserving its secret",
 				Command: spec.Command{
 					Examples: []string{"r2 --trust-quorum-peers 913-0000019:2FAKE001,913-0000019:2FAKE002,913-0000019:2FAKE004"},
@@ -169,7 +173,7 @@ func New(deps Deps) spec.Function {
 				},
 			}, f.members),
 			spec.NewOp[wire.RackConfigure, wire.JoinStarted](spec.Op{
-				Name: "configure", IDs: rack, Changes: true, Added: true, Codes: changeCodes(wire.ChangeInProgress),
+				Name: "configure", IDs: rack, Changes: true, Added: true, Codes: changeCodes(wire.ChangeInProgress, wire.RecordBehind),
 				Description: "applies a network config to a joined rack on trial: unless it is confirmed in time, every sled rolls back",
 				Command: spec.Command{
 					Examples: []string{"r2 --rack-network-config @network.json --confirm-within 2m"},
@@ -182,11 +186,22 @@ func New(deps Deps) spec.Function {
 				Description: "confirms the network config on trial, making it permanent",
 				Command:     spec.Command{Examples: []string{"r2 --generation 2"}, Help: map[string]string{"generation": "The generation that configure returned."}},
 			}, f.confirm),
+			spec.NewOp[wire.RackAdopt, wire.JoinStarted](spec.Op{
+				Name: "adopt", IDs: rack, Changes: true, Added: true,
+				Codes: []wire.Code{
+					wire.RackNotFound, wire.TooFewMembers, wire.MultirackJoinNotStarted, wire.RequestIDReused, wire.CorruptRecord, wire.Contended,
+				},
+				Description: "updates or creates a rack's record from what its sleds store, as after a restore",
+				Command: spec.Command{Examples: []string{"r2"}, Help: map[string]string{
+					"rack_id": "The ID of a rack without a record, as muster status shows it.",
+					"force":   "If too few sleds have a share of the newest secret, give it up and continue with an earlier one.",
+				}},
+			}, f.adopt),
 			spec.NewOp[wire.RackReset, wire.RackWasReset](spec.Op{
-				Name: "reset", IDs: rack, Changes: true, Codes: []wire.Code{wire.RackNotFound, wire.CorruptRecord, wire.Contended},
+				Name: "reset", IDs: rack, Changes: true, Codes: []wire.Code{wire.RackNotFound, wire.RecordBehind, wire.CorruptRecord, wire.Contended},
 				Description: "erases the rack's state from every sled and deletes the rack",
 				Command: spec.Command{Examples: []string{"r2 --confirm r2"}, Help: map[string]string{
-					"confirm": "The rack's name, repeated as a safeguard.", "force": "Reset even if some sleds do not respond; those sleds keep their state.",
+					"confirm": "The rack's name, repeated as a safeguard.", "force": "Reset even if the record is behind the sleds, or some sleds do not respond; those sleds keep their state.",
 				}},
 			}, f.reset),
 			spec.NewOp[wire.Page, wire.Racks](spec.Op{

@@ -36,7 +36,11 @@ func (f *function) listRacks(ctx context.Context, r *spec.Request[wire.Page]) (a
 	if err != nil {
 		return nil, err
 	}
-	return wire.Racks{Racks: slices.DeleteFunc(lines, func(l wire.RackLine) bool { return l.Rack == "" }), Next: next}, nil
+	racks := wire.Racks{Racks: slices.DeleteFunc(lines, func(l wire.RackLine) bool { return l.Rack == "" }), Next: next}
+	if r.Body.After == "" {
+		racks.Unrecorded, err = f.findUnrecorded(ctx)
+	}
+	return racks, err
 }
 
 // listSleds handles join.sleds, which returns one page of the list of sleds (servers). The list is

@@ -25,6 +25,15 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 	if r.Body.Confirm != rack {
 		return nil, wire.Invalid("confirm", "confirm must be the rack's name")
 	}
+	if !r.Body.Force { // the operator may be judging the rack by an outdated record
+		record, answers, err := f.observe(ctx, rack)
+		if err != nil {
+			return nil, err
+		}
+		if err := record.Behind(answers); err != nil {
+			return nil, adviseAdopt(rack, err)
+		}
+	}
 	from := r.Origin
 	from.Digest = "" // otherwise a retry with the same request ID that adds force would be rejected for its different body
 	_, err := f.racks.Update(ctx, rack, from, func(doc *machine.Record, revision uint64) (bool, error) {
@@ -106,13 +115,14 @@ const (
 	eraseRetryDelay = 250 * time.Millisecond
 )
 
-// eraseSleds orders every current or former member that may hold state of the rack (doc.Known) to
-// erase that state, and returns the sleds that did not confirm. Each sled is ordered twice. Sleds
+// eraseSleds orders every current or former member that may hold state of the rack (doc.Known),
+// and any other sled that announces the rack, to erase that state. It returns the known sleds that
+// did not confirm. Each sled is ordered twice. Sleds
 // send each other shares of the rack's secret, and a share that was in flight can arrive after the
 // first order; the second order erases it.
 func (f *function) eraseSleds(ctx context.Context, doc *machine.Record) []wire.Baseboard {
 	unreachable, erasedOnce := []wire.Baseboard{}, map[wire.Baseboard]bool{}
-	pending := doc.Known
+	pending := distinct(doc.Known, f.claimants(doc.RackID))
 	for round := 1; len(pending) > 0; round++ {
 		answers := f.sendAll(ctx, machine.Each(pending, wire.SledReset, wire.SledForget{RackID: doc.RackID}))
 		pending = nil
@@ -127,7 +137,7 @@ func (f *function) eraseSleds(ctx context.Context, doc *machine.Record) []wire.B
 			case !a.Silent && a.Err.Code.Retryable() && round < eraseRounds: // Silent: no reply at all
 				needsDelay = true
 				pending = append(pending, a.From)
-			default:
+			case slices.Contains(doc.Known, a.From):
 				unreachable = append(unreachable, a.From)
 			}
 		}

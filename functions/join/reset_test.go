@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"muster/functions/join/machine"
 	"muster/runtime/spec"
@@ -32,7 +33,7 @@ func TestReset_LateTouchesNoNewStart(t *testing.T) {
 	for _, overtaken := range []string{"before it looks", "before the first config", "before the record"} {
 		t.Run(overtaken, func(t *testing.T) {
 			racks, networks := &beforeWriteLog{Log: store.NewMemory(wire.BucketRacks)}, &beforeWriteLog{Log: store.NewMemory(wire.BucketNetworks)}
-			f := &function{Deps: Deps{Racks: racks, Networks: networks}}
+			f := &function{Deps: Deps{Now: time.Now, Racks: racks, Networks: networks}}
 			f.racks = store.New(store.Log(racks), machine.Codec, store.Config{})
 			ctx := t.Context()
 			start := func(id string) {
@@ -87,7 +88,7 @@ func TestReset_LateTouchesNoNewStart(t *testing.T) {
 // A reset with a request id is done once: its retry, which comes when the rack was started anew, succeeds and resets nothing.
 func TestReset_RetryTouchesNoNewStart(t *testing.T) {
 	racks := store.NewMemory(wire.BucketRacks)
-	f := &function{Deps: Deps{Racks: racks, Networks: store.NewMemory(wire.BucketNetworks)}, log: slog.New(slog.DiscardHandler)}
+	f := &function{Deps: Deps{Now: time.Now, Racks: racks, Networks: store.NewMemory(wire.BucketNetworks)}, log: slog.New(slog.DiscardHandler)}
 	f.racks = store.New(store.Log(racks), machine.Codec, store.Config{})
 	start := func(id string) {
 		t.Helper()
@@ -131,7 +132,7 @@ func TestReset_ForceIsTheSameReset(t *testing.T) {
 	b := wire.Baseboard{PartNumber: "p", SerialNumber: "s"}
 	f := &function{
 		Deps: Deps{
-			Racks: store.NewMemory(wire.BucketRacks), Networks: store.NewMemory(wire.BucketNetworks),
+			Racks: store.NewMemory(wire.BucketRacks), Networks: store.NewMemory(wire.BucketNetworks), Now: time.Now,
 			Ask: func(context.Context, wire.Baseboard, string, any, any) error { return spec.ErrSilent },
 		},
 		log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, 1),

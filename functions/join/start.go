@@ -54,6 +54,11 @@ func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinReque
 		if err != nil {
 			return nil, false, err
 		}
+		if subnet := req.RackNetworkConfig.RackSubnet; subnet != base.Doc.RackSubnet {
+			if err := f.checkUnrecordedSubnet(ctx, subnet); err != nil {
+				return nil, false, err
+			}
+		}
 		config, err := f.stageConfig(ctx, rack, base.Doc, kind, req, r.Body.RackNetworkConfig)
 		if errors.Is(err, machine.ErrMoved) {
 			continue

@@ -2,60 +2,54 @@ package join
 
 import (
 	"context"
-	"slices"
+	"strings"
 	"testing"
-
-	"github.com/go-json-experiment/json"
+	"testing/synctest"
+	"time"
 
 	"muster/functions/join/machine"
 	"muster/runtime/spec"
-	"muster/runtime/store"
 	"muster/wire"
 )
 
-// withSleds returns a function whose sleds bucket holds the announced identities, and whose sleds
-// reply with the actual identities. Both maps are keyed by serial number. A sled that is not in
-// actual does not reply.
-func withSleds(t *testing.T, announced, actual map[string]*wire.Identity) *function {
-	t.Helper()
-	f := &function{Deps: Deps{Sleds: store.NewMemory(wire.BucketSleds)}, requestSlots: make(chan struct{}, 4)}
-	for name, id := range announced {
-		id.Baseboard = sledOf(name)
-		value, err := json.Marshal(id)
-		if err != nil {
-			t.Fatal(err)
+// A reply outranks an announcement, which may be old. An announcement stands in only for a sled that
+// is too slow to reply, and only while it is recent.
+func TestStatus_PrefersRepliesToAnnouncements(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		whole := wire.Identity{RackID: new("r"), CommittedEpoch: new(uint64(2)), Started: true}
+		r := &machine.Record{RackID: "r", State: machine.Completed, LastCommitted: new(uint64(2)), Epoch: 2}
+		r.Peers = sledsOf("reinstalled", "repaired", "slow", "frozen", "well", "well too", "well as well")
+		r.Known = r.Peers
+		f := &function{Deps: Deps{Now: time.Now}, requestSlots: make(chan struct{}, len(r.Peers))}
+		f.announced.Store(&announced{bySled: map[wire.Baseboard]announcement{
+			sledOf("reinstalled"): {whole, time.Now()},
+			sledOf("repaired"):    {wire.Identity{}, time.Now()},
+			sledOf("slow"):        {whole, time.Now()},
+			sledOf("frozen"):      {whole, time.Now().Add(-announcementTTL)},
+		}})
+		f.Ask = func(ctx context.Context, to wire.Baseboard, _ string, _, reply any) error {
+			id := whole
+			switch to.SerialNumber {
+			case "slow", "frozen":
+				<-ctx.Done()
+				return spec.ErrSilent
+			case "reinstalled":
+				id = wire.Identity{}
+			}
+			id.Baseboard = to
+			*reply.(*wire.Identity) = id
+			return nil
 		}
-		if _, err := store.Create(t.Context(), f.Sleds, wire.SledKey(id.Baseboard), value); err != nil {
-			t.Fatal(err)
+		s := machine.Describe("r1", r)
+		s.Observe(r, f.probeMembers(t.Context(), r))
+		if p := s.Problems; len(p) != 2 || p[0].Baseboard != sledOf("reinstalled") || !strings.HasPrefix(p[0].Problem, "has lost its store") ||
+			p[1].Baseboard != sledOf("frozen") || !strings.HasPrefix(p[1].Problem, "does not respond") {
+			t.Errorf("problems: %+v", p)
 		}
-	}
-	f.Ask = func(_ context.Context, to wire.Baseboard, _ string, _, reply any) error {
-		id := actual[to.SerialNumber]
-		if id == nil {
-			return spec.ErrSilent
+		r.Resetting = true
+		s = machine.Describe("r1", r)
+		if s.Observe(r, f.probeMembers(t.Context(), r)); len(s.Problems) > 0 {
+			t.Errorf("during a reset: %+v", s.Problems)
 		}
-		*reply.(*wire.Identity) = *id
-		reply.(*wire.Identity).Baseboard = to
-		return nil
-	}
-	return f
-}
-
-// What an announcement says may be old: only what a sled says itself counts as a loss. One that is silent has lost nothing that is
-// known of.
-func TestLosses_AreWhatSledsSayThemselves(t *testing.T) {
-	has := func(rack string, epoch uint64) *wire.Identity {
-		return &wire.Identity{RackID: &rack, CommittedEpoch: &epoch}
-	}
-	r := &machine.Record{RackID: "r", State: machine.Completed, LastCommitted: new(uint64(2)), Epoch: 2, Peers: sledsOf("a", "b", "c", "d", "e", "f"), Sleds: []machine.Sled{{}}}
-	f := withSleds(t, map[string]*wire.Identity{
-		"a": has("r", 2), "b": {}, "c": {}, "d": has("r", 1), "e": has("another", 2), // f is away
-	}, map[string]*wire.Identity{"a": {}, "b": {}, "c": has("r", 2), "e": has("another", 2)})
-	if got, _ := f.probeSleds(t.Context(), r, f.readAnnouncements(t.Context(), r.Peers)); !slices.Equal(got, []wire.Baseboard{sledOf("b"), sledOf("e")}) {
-		t.Errorf("lost: %v", got)
-	}
-	r.Resetting = true
-	if got, _ := f.probeSleds(t.Context(), r, f.readAnnouncements(t.Context(), r.Peers)); got != nil {
-		t.Errorf("while it is reset: %v", got)
-	}
+	})
 }

@@ -21,25 +21,45 @@ import (
 // claimSubnet returns the claim entry to write with the rack's record, or an error if another rack
 // has the subnet.
 func (f *function) claimSubnet(ctx context.Context, rack, subnet string) ([]store.Entry, error) {
-	key := wire.SubnetKey(subnet)
-	last, err := store.Read(ctx, f.Racks, key)
-	if err != nil {
-		return nil, err
-	}
-	if owner := string(last.Value); wire.ValidName(owner) && owner != rack {
-		// Fail if the owner's record is unreadable: it may have the subnet, but readRacks skips it.
-		if _, err := f.racks.View(ctx, owner); err != nil {
-			return nil, err
-		}
-	}
-	others, err := f.readRacks(ctx, rack) // all racks except this one
+	claim, others, err := f.readSubnetClaim(ctx, rack, subnet)
 	for _, o := range others {
 		if o.RackSubnet == subnet {
 			return nil, invalidRequest([]wire.Problem{{Field: subnetField, Problem: "overlaps the subnet of rack " + o.Name + "; choose another subnet, or reset that rack"}}).
 				With("rack", o.Name)
 		}
 	}
-	return []store.Entry{{Key: key, Value: []byte(rack), Follows: last.Revision}}, err // Follows: the expected revision
+	return claim, err
+}
+
+// readSubnetClaim returns the claim entry to write with the rack's record, and all other racks.
+func (f *function) readSubnetClaim(ctx context.Context, rack, subnet string) ([]store.Entry, []machine.Rival, error) {
+	key := wire.SubnetKey(subnet)
+	last, err := store.Read(ctx, f.Racks, key)
+	if err != nil {
+		return nil, nil, err
+	}
+	if owner := string(last.Value); wire.ValidName(owner) && owner != rack {
+		// Fail if the owner's record is unreadable: it may have the subnet, but readRacks skips it.
+		if _, err := f.racks.View(ctx, owner); err != nil {
+			return nil, nil, err
+		}
+	}
+	others, err := f.readRacks(ctx, rack)
+	return []store.Entry{{Key: key, Value: []byte(rack), Follows: last.Revision}}, others, err // Follows: the expected revision
+}
+
+// checkUnrecordedSubnet returns an error if a rack that has no record, but could be adopted, has the
+// subnet. The few sleds that a forced reset has skipped do not count.
+func (f *function) checkUnrecordedSubnet(ctx context.Context, subnet string) error {
+	unrecorded, err := f.findUnrecorded(ctx)
+	for _, u := range unrecorded {
+		a, refusal := machine.Adopt(&machine.Record{}, machine.Fresh{RackID: u.RackID}, f.askStates(ctx, u.RackID, u.Sleds), true)
+		if refusal == nil && a.Subnet() == subnet {
+			return invalidRequest([]wire.Problem{{Field: subnetField, Problem: "is in use by a rack that has no record; choose another subnet, or " + adoptAdvice(u)}}).
+				With("rack_id", u.RackID)
+		}
+	}
+	return err
 }
 
 // releaseSubnet deletes the rack's claim during a reset, which discards the rack's setup. revision

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"muster/internal/parallel"
 	"muster/runtime/spec"
@@ -38,9 +39,29 @@ func summarizeRacks(ctx context.Context, call spec.AskOp) (s spec.Summary, err e
 				s.Add(classifyRack(l, &statuses[i]))
 			}
 		}
+		for _, u := range page.Unrecorded {
+			s.Add(classifyUnrecorded(u))
+		}
 		after, more = page.Next, page.Next != ""
 	}
 	return s, nil
+}
+
+func adoptAdvice(u wire.UnrecordedRack) string {
+	return "recover it under its former name: muster join adopt NAME --rack-id " + u.RackID
+}
+
+// classifyUnrecorded reports a rack without a record. One sled cannot recover a secret, and is
+// typically left over from a forced reset.
+func classifyUnrecorded(u wire.UnrecordedRack) spec.Finding {
+	f := spec.Finding{Name: u.RackID, State: "unrecorded", Grade: spec.Wrong, More: "muster join racks"}
+	f.Detail = fmt.Sprintf("%d sleds hold shares of a rack that has no record; %s", len(u.Sleds), adoptAdvice(u))
+	if len(u.Sleds) == 1 {
+		f.Detail = fmt.Sprintf(`sled %s holds a share of a rack that has no record. Start the rack's other sleds, with a new --token if a restore has lost their users. `+
+			`Only if the rack was reset, erase the share: muster call %s '{"rack_id":"%s"}'`,
+			u.Sleds[0], strings.TrimPrefix(wire.SledSubject(u.Sleds[0], wire.SledReset), "muster."), u.RackID)
+	}
+	return f
 }
 
 // classifyRack converts a rack's list entry and status into a finding. A rack is graded spec.Wrong

@@ -26,7 +26,7 @@ type rack struct {
 }
 
 // Run displays progress until the join or change has ended. It returns an error if the join failed,
-// a network change was rolled back, maxFailedPolls status requests failed in a row, or the wait was
+// a change was cancelled or rolled back, maxFailedPolls status requests failed in a row, or the wait was
 // interrupted.
 func (c rack) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("rack", c.Name); err != nil {
@@ -67,6 +67,9 @@ func (c rack) Run(ctx context.Context, std cli.Streams) error {
 		// OutcomeWentBack means rolled back. A generation is a version of the network config.
 		if c := s.LastChange; sawChange && c != nil && c.Outcome == wire.OutcomeWentBack {
 			return true, cli.Exit(cli.Conflict, fmt.Errorf("network config generation %d was not confirmed in time; the sleds are rolling back to generation %d", c.Generation, s.Generation))
+		}
+		if c := s.LastChange; c != nil && c.Outcome == wire.OutcomeCalledOff {
+			return true, cli.Exit(cli.Conflict, errors.New("the last change of members was cancelled; the rack has its previous sleds"))
 		}
 		return joined, nil
 	})

@@ -182,7 +182,7 @@ func (r *Record) restartIfShareLost(answers []Answer) {
 		return
 	}
 	previous := r.Coordinator
-	r.markEpochCommitted()
+	r.supersedeEpoch()
 	r.restartQuorum()
 	r.State, r.Coordinator = Starting, previous
 }

@@ -14,7 +14,7 @@ import (
 var faults = []func(*modelSled){
 	func(*modelSled) {}, func(*modelSled) {}, func(s *modelSled) { s.silent = true }, (*modelSled).wipe,
 	func(s *modelSled) { s.wipe(); s.rackID = "rack-of-others" },
-	func(s *modelSled) { s.committed += 3 },
+	func(s *modelSled) { s.committed += 3; clear(s.commits) },
 	alwaysFail(wire.SledIdentity), alwaysFail(wire.SledReconfigure), alwaysFail(wire.SledPrepare), alwaysFail(wire.SledCommit), alwaysFail(wire.SledStart),
 	alwaysFail(wire.SledNetwork),
 }

@@ -28,6 +28,7 @@ type Change struct {
 	Former  []wire.Baseboard `json:"former,omitzero"`  // member sleds before the change
 	Holders []wire.Baseboard `json:"holders,omitzero"` // sleds given a key share in the last committed epoch
 	Bound   bool             `json:"bound,omitzero"`   // this change committed an epoch and can no longer be canceled
+	Reshare bool             `json:"reshare,omitzero"` // the change deals new shares on purpose, so it is not canceled if the members stay
 	// Sleds that acked a request to start their agent (workload) after this change committed an
 	// epoch. Earlier acks do not count, because the sled may have lost its data since.
 	Started []wire.Baseboard `json:"started,omitzero"`
@@ -125,13 +126,13 @@ func (r *Record) beginChange(c Change, state State) {
 }
 
 // endChange ends the change and stores its outcome in r.LastChange. A membership change that ends
-// with the original members counts as canceled.
+// with the original members counts as canceled, unless that was its purpose.
 func (r *Record) endChange(outcome string, now time.Time) {
 	// InForce is the generation on trial, if any, and otherwise r.Accepted.
 	last := &wire.RackChanged{Kind: r.Change.Kind, Outcome: outcome, Generation: r.InForce(), Time: now.UTC()}
 	if r.isChanging(wire.ChangeMembers) {
 		last.Added, last.Removed = subtract(r.Peers, r.Change.Former), subtract(r.Change.Former, r.Peers)
-		if len(last.Added)+len(last.Removed) == 0 {
+		if len(last.Added)+len(last.Removed) == 0 && !r.Change.Reshare {
 			last.Outcome = wire.OutcomeCalledOff
 		}
 	}

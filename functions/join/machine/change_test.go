@@ -101,14 +101,14 @@ func (l *joinedChaos) checkSleds() {
 			l.t.Fatalf("a config that was not confirmed is nowhere after its time: %s has %d", b, g)
 		}
 	}
-	if newest != l.rec.epochToPreserve() && newest != lastCommitted(l.rec) {
+	if newest != l.rec.committedEpoch() && newest != lastCommitted(l.rec) {
 		l.t.Fatalf("no epoch is committed whose secret would not be carried on: %d", newest)
 	}
 	for _, epoch := range []uint64{lastCommitted(l.rec), newest} {
 		members := l.deals[epochOf{l.rec.RackID, epoch}][0].Baseboards()
 		for b, s := range l.sleds {
-			if has, is := s.configs[epoch] != nil, slices.Contains(members, b); has && !is || is && !has && l.wiped[b] == 0 {
-				l.t.Fatalf("every member has its share, and nobody else: %s of epoch %d", b, epoch)
+			if has, is := s.configs[epoch] != nil, slices.Contains(members, b); has && !is || is && !has && l.wiped[b] == 0 && s.committed < epoch {
+				l.t.Fatalf("every member has its share, and nobody else: %s of epoch %d\n%s", b, epoch, encodeRecord(l.rec))
 			}
 		}
 	}
@@ -124,6 +124,9 @@ func TestChange_Property_RandomInterleavings(t *testing.T) {
 		l.simulation = joinedSimulation(rt, rapid.SampledFrom([]string{ByJoin, ByInitialize}).Draw(rt, "kind"), rapid.IntRange(3, 6).Draw(rt, "members"), l.all...)
 		for range 200 {
 			l.checkSleds()
+			if err := l.rec.Behind(l.identities()); err != nil {
+				rt.Fatalf("only a restore leaves a record behind: %v\n%s", err, encodeRecord(l.rec))
+			}
 			switch n := rapid.IntRange(0, 9).Draw(rt, "whose"); {
 			case n >= 8:
 				l.operate()

@@ -21,11 +21,14 @@ import (
 // peer is eligible. If no epoch can start, it returns the problems that the replies show, if any.
 //
 // No epoch starts while a peer belongs to another rack. That epoch could never finish, and it would
-// tie the remaining peers to this rack.
+// tie the remaining peers to this rack. Nor does one start while a peer is ahead of the record.
 func (r *Record) chooseCoordinator(answers []Answer) (problems []sledProblem) {
-	var eligible, ineligible []wire.Baseboard
+	var eligible, ineligible, responded []wire.Baseboard
 	epoch := r.Epoch
 	for _, a := range answers {
+		if !a.Silent {
+			responded = append(responded, a.From)
+		}
 		// Others.First names another rack that has a prior claim on the sled.
 		if a.Others.First != "" && (a.Identity == nil || a.Identity.RackID == nil) {
 			problems = append(problems, claimedProblem(a))
@@ -37,6 +40,10 @@ func (r *Record) chooseCoordinator(answers []Answer) (problems []sledProblem) {
 		id := a.Identity
 		if r.inOtherRack(id) {
 			problems = append(problems, otherRackProblem(a))
+			continue
+		}
+		if reason := r.aheadBy(id); reason != "" {
+			problems = append(problems, sledProblem{a.From, reason})
 			continue
 		}
 		for _, seen := range []*uint64{id.PreparedEpoch, id.CommittedEpoch} {
@@ -68,6 +75,7 @@ func (r *Record) chooseCoordinator(answers []Answer) (problems []sledProblem) {
 	// Clear the previous epoch's progress. Told means that the coordinator has accepted the epoch.
 	r.Told, r.SilentSince, r.Config, r.Acked, r.Committed = false, nil, nil, nil, nil
 	r.State = Reconfiguring
+	r.Unseen = subtract(union(r.Unseen, subtract(r.Peers, r.Known)), responded)
 	r.Known = union(r.Known, r.Peers) // every sled that was ever a peer; a reset of the rack must contact them
 	return nil
 }
@@ -146,6 +154,7 @@ func (r *Record) abandonEpoch(problem string) {
 		i, r.Failures = len(r.Failures), append(r.Failures, coordinatorFailure{})
 	}
 	r.Failures[i] = coordinatorFailure{sledProblem{*r.Coordinator, problem}, r.Failures[i].Times + 1}
+	r.Unseen = subtract(r.Unseen, r.Acked)
 	r.Told, r.Config, r.Acked = false, nil, nil
 	r.State = Starting
 }

@@ -24,8 +24,11 @@ type history struct {
 	acks       map[epochOf][]wire.Baseboard        // sleds that acked their prepare
 	fullyAcked map[epochOf]bool                    // the coordinator held the acks of all members at once
 	commits    map[epochOf][]wire.Baseboard
-	subnets    map[wire.Subnet]string // ID of the sled that got each subnet
-	seen       map[string]int         // coverage counters for states, error codes and events
+	subnets    map[wire.Subnet]string                          // ID of the sled that got each subnet
+	basedOn    map[*quorum.Configuration]*quorum.Configuration // the epoch whose secrets each epoch preserves
+	restored   bool                                            // the record was replaced by an earlier revision, or rebuilt from the sleds
+	rescued    bool                                            // a members request has changed a join that was in progress
+	seen       map[string]int                                  // coverage counters for states, error codes and events
 }
 
 // epochOf identifies an epoch of a rack.
@@ -38,7 +41,7 @@ func newHistory() history {
 	return history{
 		wiped: map[wire.Baseboard]int{}, deals: map[epochOf][]*quorum.Configuration{}, acks: map[epochOf][]wire.Baseboard{},
 		fullyAcked: map[epochOf]bool{}, commits: map[epochOf][]wire.Baseboard{}, seen: map[string]int{},
-		subnets: map[wire.Subnet]string{},
+		subnets: map[wire.Subnet]string{}, basedOn: map[*quorum.Configuration]*quorum.Configuration{},
 	}
 }
 
@@ -105,8 +108,11 @@ var invariants = []invariant{
 		return ""
 	}},
 	{"sealed after complete", func(_ *history, before, after *Record) string {
-		if before.Sealed && (!after.Sealed || after.Accepted != before.Accepted || !slices.Equal(after.Peers, before.Peers) || after.RackSubnet != before.RackSubnet) {
-			return "a sealed join took a change"
+		if before.Sealed && (!after.Sealed || after.Accepted != before.Accepted || after.RackSubnet != before.RackSubnet) {
+			return "a sealed join took another config"
+		}
+		if len(before.Sleds) > 0 && !slices.Equal(after.Peers, before.Peers) {
+			return "a start request changed the sleds after all had committed"
 		}
 		if before.Completed != nil && (after.Completed == nil || *after.Completed != *before.Completed || after.State != Completed) {
 			return "what was completed changed"
@@ -179,8 +185,8 @@ var invariants = []invariant{
 		}
 		return ""
 	}},
-	{"every sled that was asked to join is known for reset", func(_ *history, before, after *Record) string {
-		if len(subtract(before.Known, after.Known)) > 0 || after.State != Requested && after.State != Starting && after.Epoch > 0 &&
+	{"every sled that was asked to join is known for reset, unless it never responded", func(_ *history, before, after *Record) string {
+		if len(subtract(subtract(before.Known, subtract(before.Unseen, before.Acked)), after.Known)) > 0 || after.State != Requested && after.State != Starting && after.Epoch > 0 &&
 			after.State != InvalidMembershipSize && after.State != Failed && len(subtract(after.Peers, after.Known)) > 0 {
 			return "known are " + names(after.Known)
 		}
@@ -207,7 +213,7 @@ func (l *history) recordLoss(b wire.Baseboard) {
 // round r began.
 func (w *simulation) checkNoLostSled(r *round) {
 	w.t.Helper()
-	if r.base.State != ConfiguringNetwork || r.base.Joined() {
+	if r.base.State != ConfiguringNetwork || r.base.Joined() || w.restored {
 		return
 	}
 	for _, b := range w.rec.Peers {
@@ -241,7 +247,12 @@ func (w *simulation) checkWrite(before, after *Record, encoded string) {
 		w.seen["another took over"]++
 	}
 	applicable := invariants
-	if before.Joined() {
+	switch {
+	case w.restored: // the record has lost part of the history
+		applicable = nil
+	case w.rescued:
+		applicable = slices.Concat(invariants[:2], invariants[3:4], changeInvariants[1:])
+	case before.Joined():
 		applicable = slices.Concat(invariants[:4], changeInvariants)
 	}
 	for _, i := range applicable {
@@ -262,6 +273,9 @@ func (w *simulation) checkWrite(before, after *Record, encoded string) {
 // early.
 func (w *simulation) checkSent(base *Record, a Ask) {
 	w.t.Helper()
+	if w.restored {
+		return
+	}
 	at := epochOf{base.RackID, base.Epoch}
 	switch b := a.Body.(type) {
 	case quorum.Reconfigure:
@@ -305,7 +319,7 @@ func (w *simulation) recordPrepare(b wire.Baseboard, c *quorum.Configuration) {
 func (w *simulation) recordDeal(c *quorum.Configuration) {
 	w.t.Helper()
 	at := epochOf{c.RackID, c.Epoch}
-	if w.deals[at] = append(w.deals[at], c); len(w.deals[at]) > 1 && len(w.wiped) == 0 {
+	if w.deals[at] = append(w.deals[at], c); len(w.deals[at]) > 1 && len(w.wiped) == 0 && !w.restored {
 		w.t.Fatalf("one configuration per rack and epoch: epoch %d was dealt twice", c.Epoch)
 	}
 }
@@ -347,7 +361,7 @@ func (w *simulation) checkComplete(before *Record, changed, done bool, generatio
 	if err != nil && changed {
 		w.t.Fatalf("a refused complete seals nothing")
 	}
-	if !done || w.rec.Turn > 0 {
+	if !done || w.rec.Turn > 0 || w.restored {
 		return
 	}
 	if w.rec.State != Completed || generation != w.rec.Accepted {

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -19,7 +18,7 @@ import (
 // rack, and has committed the rack's last committed epoch or a later one. r.LastCommitted must not
 // be nil.
 func (r *Record) Whole(id *wire.Identity) bool {
-	return id.RackID != nil && *id.RackID == r.RackID && id.CommittedEpoch != nil && *id.CommittedEpoch >= *r.LastCommitted
+	return r.owns(id) && id.CommittedEpoch != nil && *id.CommittedEpoch >= *r.LastCommitted
 }
 
 // reportsLostState reports whether the reply shows that the sled no longer has this rack's state.
@@ -62,30 +61,4 @@ func (r *Record) canCompleteWithoutSilent(answers []Answer) bool {
 		}
 	}
 	return acked >= quorum.Threshold(len(r.Peers))+quorum.Tolerance(len(r.Peers))
-}
-
-// Lose marks the given sleds in the status as having lost their store. The problem text states
-// whether the rack's secret is still recoverable, and replaces any other problem of those sleds.
-func (s *Status) Lose(r *Record, lost []wire.Baseboard) {
-	if len(lost) == 0 {
-		return
-	}
-	// The holders are the sleds that were given a share in the last committed epoch.
-	remaining, need := len(r.Holders())-len(lost), quorum.Threshold(len(r.Holders()))
-	problem := fmt.Sprintf("has lost its store, including its share of the rack's secret; %d sleds still have a share and %d are needed: ", remaining, need)
-	switch {
-	case remaining >= need && r.Joined():
-		problem += "the secret can still be recovered. Replace the sled with join.members; any membership change that keeps the sled gives it a new share"
-	case remaining >= need:
-		problem += "the secret can still be recovered. Back up the data it protects before another share is lost, then reset the rack and start over"
-	default:
-		problem += "the secret is lost. Reset the rack and start over"
-	}
-	s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), func(p sledProblem) bool { return slices.Contains(lost, p.Baseboard) })
-	s.Problems = append(s.Problems, problemForEach(lost, "%s", problem)...)
-	for i := range s.Sleds {
-		if line := &s.Sleds[i]; slices.Contains(lost, line.Baseboard) {
-			line.StartState = startState{"in_progress", "the sled has lost its store"}
-		}
-	}
 }

@@ -73,7 +73,9 @@ func startOrCorrect(r *Record, kind string, req *wire.JoinRequest, generation ui
 	}
 	samePeers := slices.Equal(r.Peers, req.TrustQuorumPeers)
 	matchesRecord := samePeers && generation == 0
-	if err := Refusal(r, kind, req.RackNetworkConfig.RackSubnet, matchesRecord); err != nil {
+	// A complete request fixes the config, but the peers stay correctable until they commit.
+	onlyPeers := generation == 0 && r.Sealed && r.checkCorrectable() == nil
+	if err := Refusal(r, kind, req.RackNetworkConfig.RackSubnet, matchesRecord || onlyPeers); err != nil {
 		return false, err
 	}
 	if matchesRecord {
@@ -119,7 +121,7 @@ func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 	case kind == ByInitialize:
 		return wire.Errorf(wire.MultirackJoinInProgress, "the rack is joining a cluster")
 	case r.Sealed && !matchesRecord: // Sealed: a complete request was accepted
-		return wire.Errorf(wire.MultirackJoinInProgress, "the join is being completed and can no longer be changed")
+		return wire.Errorf(wire.MultirackJoinInProgress, "the join is being completed: its network config is fixed, and so are its sleds once they commit")
 	case len(r.Sleds) > 0 && !matchesRecord && subnet != r.RackSubnet: // Sleds is filled when the subnets are allocated
 		return wire.Invalid("rack_network_config.rack_subnet", "sled subnets are already allocated from %s: keep that rack_subnet, "+
 			"or reset the rack and start over with another", r.RackSubnet)
@@ -127,23 +129,43 @@ func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 	return nil
 }
 
-// correctPeers replaces the peers of a join in progress. It fails if all sleds have committed, or
-// if they are committing and canSupersedeEpoch is still false.
+// correctPeers replaces the peers of a join in progress.
 func (r *Record) correctPeers(peers []wire.Baseboard) error {
+	if err := r.checkCorrectable(); err != nil {
+		return err
+	}
+	r.supersedeEpoch()
+	r.setPeers(peers)
+	r.restartQuorum()
+	return nil
+}
+
+// checkCorrectable returns why a start request can no longer change the peers, or nil.
+func (r *Record) checkCorrectable() error {
 	switch r.State {
 	case Requested, Starting, Reconfiguring, Preparing, InvalidMembershipSize: // nothing is committed yet
 	case Committing:
 		if !r.canSupersedeEpoch() {
 			return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "epoch %d is being committed: the membership can change once %d sleds "+
-				"have committed, %d have; wait for them, or reset the rack and start over with other sleds", r.Epoch, r.commitsToSupersede(), len(r.Committed))
+				"have committed, %d have; wait for them, or reset the rack and start over with other sleds. Once %d have, join members can replace those that are gone",
+				r.Epoch, r.commitsToSupersede(), len(r.Committed), r.Config.Threshold)
 		}
-		r.LastCommitted = new(r.Epoch) // the next epoch must preserve this epoch's secret
 	case StartingAgents, ConfiguringNetwork, AwaitingCompletion, AwaitingConfirmation, Completed, Initialized, Failed, Uninitialized:
-		return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "all sleds have committed; the membership of this join can no longer change")
+		return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "all sleds have committed; change them with join members once the join has completed, "+
+			"or at once if one of them is gone")
 	}
-	r.setPeers(peers)
-	r.restartQuorum()
 	return nil
+}
+
+// supersedeEpoch prepares r for a new epoch, which must preserve the secret of the one that is
+// committed or being committed.
+func (r *Record) supersedeEpoch() {
+	if r.State == Committing {
+		r.markEpochCommitted()
+	}
+	if !r.Joined() && r.LastCommitted != nil {
+		r.Superseded = r.Holders()
+	}
 }
 
 // setPeers replaces the peers. If two racks list the same sled, the rack with the lower Since (the
@@ -153,6 +175,7 @@ func (r *Record) setPeers(peers []wire.Baseboard) {
 	if len(subtract(peers, r.Peers)) > 0 {
 		r.Since = 0
 	}
+	r.Known, r.Unseen = subtract(r.Known, subtract(r.Unseen, slices.Concat(peers, r.Acked, r.Members()))), intersect(r.Unseen, subtract(peers, r.Acked))
 	r.Peers = peers
 }
 
@@ -175,23 +198,17 @@ func (r *Record) restartQuorum() {
 	r.Acked, r.Committed, r.Problems, r.Failures, r.Message = nil, nil, nil, nil, ""
 	r.State = Requested
 	if n := len(r.Peers); n < quorum.MinMembers || n > quorum.MaxMembers {
+		advice := "send start again with the right sleds"
+		if r.Kind == ByInitialize {
+			advice = "the request can no longer be corrected: reset the rack and start over with the right sleds"
+		}
 		r.State = InvalidMembershipSize
-		r.setSizeMessage()
+		r.Message = fmt.Sprintf("%d sleds cannot form a trust quorum, which needs %d to %d; %s", n, quorum.MinMembers, quorum.MaxMembers, advice)
 	}
-}
-
-// setSizeMessage explains in r.Message that the number of peers is invalid and how to fix it.
-func (r *Record) setSizeMessage() {
-	advice := "send start again with the right sleds"
-	if r.Sealed || r.Kind == ByInitialize {
-		advice = "the request can no longer be corrected: reset the rack and start over with the right sleds"
-	}
-	r.Message = fmt.Sprintf("%d sleds cannot form a trust quorum, which needs %d to %d; %s",
-		len(r.Peers), quorum.MinMembers, quorum.MaxMembers, advice)
 }
 
 // Complete applies an operator's complete request, which sets r.Sealed so that start can no longer
-// correct the join. If done is true, the join has finished and generation is that of its final
+// correct the network config. If done is true, the join has finished and generation is that of its final
 // network config. If done is false and err is nil, the caller should wait and call Complete again.
 func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 	switch {
@@ -220,9 +237,6 @@ func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 	}
 	changed = !r.Sealed
 	r.Sealed = true
-	if r.State == InvalidMembershipSize {
-		r.setSizeMessage()
-	}
 	return changed, false, 0, nil
 }
 

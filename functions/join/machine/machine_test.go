@@ -140,7 +140,7 @@ starting agents               | same | start_sled_agents | MembershipChangeNoLon
 configuring, the first config | same | configuring_network | MembershipChangeNoLongerAllowed | MultirackJoinInProgress | MultirackJoinInProgress | waits
 configuring, a later config   | same | configuring_network | MembershipChangeNoLongerAllowed | MultirackJoinInProgress | MultirackJoinInProgress | MultirackJoinPendingConfigUpdate
 awaiting completion           | same | configuring_network | MembershipChangeNoLongerAllowed | MultirackJoinInProgress | MultirackJoinInProgress | waits
-sealed, preparing             | same | MultirackJoinInProgress | MultirackJoinInProgress | MultirackJoinInProgress | MultirackJoinInProgress | waits
+sealed, preparing             | same | MultirackJoinInProgress | requested | MultirackJoinInProgress | MultirackJoinInProgress | waits
 sealed, configuring           | same | MultirackJoinInProgress | MultirackJoinInProgress | MultirackJoinInProgress | MultirackJoinInProgress | waits
 completed                     | MultirackJoinCompleted | MultirackJoinCompleted | MultirackJoinCompleted | MultirackJoinCompleted | MultirackJoinCompleted | 1
 completed by an older writer  | MultirackJoinCompleted | MultirackJoinCompleted | MultirackJoinCompleted | MultirackJoinCompleted | MultirackJoinCompleted | MultirackJoinGenerationUnavailable

@@ -37,6 +37,9 @@ func (r *Record) Holders() []wire.Baseboard {
 	if r.isChanging(wire.ChangeMembers) {
 		return r.Change.Holders
 	}
+	if r.Superseded != nil && !r.Joined() {
+		return r.Superseded
+	}
 	return r.Peers
 }
 
@@ -44,107 +47,163 @@ func (r *Record) Holders() []wire.Baseboard {
 func (r *Record) Concerned() []wire.Baseboard { return union(r.Peers, r.Holders()) }
 
 // SetMembers makes peers, which must be sorted, the desired members, and reports whether r changed.
-// It starts a membership change, or restarts the one in progress. answers holds the identity
-// replies of base.Concerned(). If SetMembers needs those replies and they are missing or outdated,
-// it returns ErrMoved, and the caller should reread the record and retry.
+// It starts a new epoch if the peers differ, or if one of them lacks its share. A rack that has not
+// joined yet accepts it only if a sled is gone after a commit, which no start request can correct.
+//
+// answers holds the identity replies of base.Concerned(), and of other sleds that claim the rack. If
+// they are missing or outdated, SetMembers returns ErrMoved, and the caller should reread the record
+// and retry.
 func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []Answer, now time.Time) (bool, error) {
-	return r.applyRequest(now, func(r *Record) (bool, error) {
-		switch {
-		case r.trial() != nil: // a new network config awaits an operator's confirmation; InForce returns its version
-			return false, wire.Errorf(wire.ChangeInProgress, "network config %d is on trial; confirm it, or wait until the sleds have rolled back", r.InForce())
-		case slices.Equal(peers, r.Peers):
-			return false, nil
-		case len(answers) == 0 || r.RackID != base.RackID || r.epochToPreserve() != base.epochToPreserve():
-			return false, ErrMoved
-		}
-		if err := r.checkMembers(peers, r.classifyHolders(answers)); err != nil {
-			return false, err
-		}
-		if r.State == Committing {
-			r.markEpochCommitted()
-		}
-		c := Change{Kind: wire.ChangeMembers, Former: r.Peers, Holders: r.Peers}
-		if r.isChanging(wire.ChangeMembers) {
-			c = *r.Change
-		} else {
-			// Treat sleds that were dropped before the join finished as removed.
-			r.Left = union(r.Left, subtract(r.Known, union(r.Peers, r.Expunged)))
-		}
-		r.setPeers(peers)
-		r.restartQuorum() // discard the progress of the current epoch
+	next, refusal := r.At(now).Clone(), r.Unchangeable()
+	switch {
+	case refusal != nil && (r.Resetting || r.State == Failed || r.committedEpoch() == 0):
+		return false, refusal
+	case next.trial() != nil:
+		return false, wire.Errorf(wire.ChangeInProgress, "network config %d is on trial; confirm it, or wait until the sleds have rolled back", r.InForce())
+	case len(answers) == 0 || r.RackID != base.RackID || r.committedEpoch() != base.committedEpoch():
+		return false, ErrMoved
+	}
+	s, same := next.classifyHolders(answers), slices.Equal(peers, r.Peers)
+	switch behind := next.Behind(answers); {
+	case behind != nil:
+		return false, behind
+	case refusal != nil && !slices.ContainsFunc(answers, func(a Answer) bool { return a.Identity == nil }) && len(s.lost) == 0:
+		return false, refusal
+	case same && (next.dealing() || !slices.ContainsFunc(answers, next.needsNewEpoch)):
+		return false, nil
+	}
+	if err := next.checkMembers(peers, s); err != nil {
+		return false, err
+	}
+	next.changeMembers(peers)
+	*r = *next
+	return true, nil
+}
+
+// dealing reports whether an epoch has begun that is not being committed yet.
+func (r *Record) dealing() bool {
+	return r.State == Requested || r.State == Starting || r.State == Reconfiguring || r.State == Preparing
+}
+
+// needsNewEpoch reports whether the reply is from a peer that only a new epoch makes a working
+// member: it has lost its share, or it missed the end of a change that a restore interrupted.
+func (r *Record) needsNewEpoch(a Answer) bool {
+	switch {
+	case a.Identity == nil || !slices.Contains(r.Peers, a.From):
+		return false
+	case r.Joined() && !r.isChanging(wire.ChangeMembers):
+		return !r.Whole(a.Identity) || !a.Identity.Started
+	}
+	return !r.holdsShare(a.Identity)
+}
+
+// changeMembers starts a new epoch for peers, and discards the progress of the current one.
+func (r *Record) changeMembers(peers []wire.Baseboard) {
+	r.supersedeEpoch()
+	joined, c := r.Joined(), Change{Kind: wire.ChangeMembers, Former: r.Peers, Holders: r.Peers}
+	if r.isChanging(wire.ChangeMembers) {
+		c = *r.Change
+	} else if joined {
+		// Treat sleds that were dropped before the join finished as removed.
+		r.Left = union(r.Left, subtract(r.Known, union(r.Peers, r.Expunged)))
+	}
+	c.Reshare = slices.Equal(peers, r.Peers)
+	r.setPeers(peers)
+	r.restartQuorum()
+	if joined {
 		r.beginChange(c, Starting)
-		return true, nil
-	})
+		return
+	}
+	// The join repeats its later steps with every peer.
+	r.Written, r.Network, r.Again, r.Lost = 0, nil, false, nil
+	for i := range r.Sleds {
+		r.Sleds[i].Started, r.Sleds[i].LastError = false, ""
+	}
 }
 
 // NeedsSilent reports whether SetMembers rejects peers only because some sleds did not reply.
 func (r *Record) NeedsSilent(peers []wire.Baseboard, answers []Answer) bool {
 	s := r.classifyHolders(answers)
-	if r.checkMembers(peers, s) == nil {
+	if r.Behind(answers) != nil || slices.Equal(peers, r.Peers) && len(s.lost) == 0 || r.checkMembers(peers, s) == nil {
 		return false
 	}
 	s.committed = union(s.committed, s.silent)
 	return r.checkMembers(peers, s) == nil
 }
 
-// checkMembers returns why the members cannot be changed to peers, or nil.
-func (r *Record) checkMembers(peers []wire.Baseboard, s holderStatus) error {
-	if r.State == Committing || r.Change != nil && r.Change.Bound {
-		return r.checkRemovalOnly(peers, s)
-	}
-	return r.checkNewMembers(peers, s)
-}
-
-// epochToPreserve returns the epoch whose secret a new epoch would have to preserve: the one that
-// is being committed, or else the last committed one.
-func (r *Record) epochToPreserve() uint64 {
-	if r.State == Committing || r.LastCommitted == nil {
+// committedEpoch returns the epoch whose secret a new epoch would have to preserve: the one that is
+// being committed, or else the last committed one. It returns 0 if there is none.
+func (r *Record) committedEpoch() uint64 {
+	if r.State == Committing {
 		return r.Epoch
 	}
-	return *r.LastCommitted
+	return epochOrZero(r.LastCommitted)
 }
 
-// holderStatus classifies the sleds that were given a share in epochToPreserve. A sled that has
-// stored its share but not yet committed is in none of the lists.
+// committedMembers returns the sleds that were given a share of committedEpoch.
+func (r *Record) committedMembers() []wire.Baseboard {
+	if r.State == Committing {
+		return r.Peers
+	}
+	return r.Holders()
+}
+
+func epochOrZero(epoch *uint64) uint64 {
+	if epoch == nil {
+		return 0
+	}
+	return *epoch
+}
+
+// holdsShare reports whether a sled that was given a share of committedEpoch still has it, as far
+// as its identity shows. It may have lost that share before it prepared a higher epoch.
+func (r *Record) holdsShare(id *wire.Identity) bool {
+	return r.owns(id) && max(epochOrZero(id.PreparedEpoch), epochOrZero(id.CommittedEpoch)) >= r.committedEpoch()
+}
+
+// holderStatus classifies the sleds that were given a share of committedEpoch.
 type holderStatus struct {
 	committed []wire.Baseboard // have committed the epoch
+	prepared  []wire.Baseboard // commit it when a member that has committed requests their share
 	silent    []wire.Baseboard // returned no identity
 	lost      []wire.Baseboard // no longer have their share
 	threshold int              // number of shares needed to recover the secret
 }
 
 func (r *Record) classifyHolders(answers []Answer) holderStatus {
-	holders, epoch := r.Holders(), r.epochToPreserve()
-	if r.State == Committing {
-		holders = r.Peers
-	}
+	holders := r.committedMembers()
 	s := holderStatus{threshold: quorum.Threshold(len(holders))}
 	for _, a := range answers {
 		switch id := a.Identity; {
 		case !slices.Contains(holders, a.From):
 		case id == nil:
 			s.silent = append(s.silent, a.From)
-		case !r.inOtherRack(id) && id.CommittedEpoch != nil && *id.CommittedEpoch == epoch:
-			s.committed = append(s.committed, a.From)
-		case r.inOtherRack(id) || id.PreparedEpoch == nil || *id.PreparedEpoch != epoch:
+		case !r.holdsShare(id):
 			s.lost = append(s.lost, a.From)
+		case epochOrZero(id.CommittedEpoch) == r.committedEpoch():
+			s.committed = append(s.committed, a.From)
+		default:
+			s.prepared = append(s.prepared, a.From)
 		}
 	}
 	return s
 }
 
-// checkNewMembers verifies that there are subnets for the new peers and that the secret can be
-// handed over to them.
-func (r *Record) checkNewMembers(peers []wire.Baseboard, s holderStatus) error {
+// checkMembers verifies that there are subnets for the new peers and that the secret can be handed
+// over to them.
+func (r *Record) checkMembers(peers []wire.Baseboard, s holderStatus) error {
 	if n := len(subtract(peers, r.Members())); n > 0 {
 		if _, err := rackconfig.SledSubnet(r.RackSubnet, r.subnetsAllocated()+n); err != nil {
 			return wire.Errorf(wire.NoSubnetLeft, "%s has no subnets left for %d more sleds: %d were allocated, and subnets are never reused", r.RackSubnet, n, r.subnetsAllocated())
 		}
 	}
-	switch {
-	case len(s.committed) < s.threshold:
+	switch shares := len(s.committed) + len(s.prepared); {
+	case r.State == Committing && len(s.committed) < s.threshold:
+		return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "epoch %d is being committed: the members can change again once %d sleds that respond have committed it, and %d have",
+			r.Epoch, s.threshold, len(s.committed))
+	case shares < s.threshold:
 		return wire.Errorf(wire.TooFewMembers, "%d members with their shares are needed to preserve the secret; %d responded with a share, %d did not respond, %d lost their share",
-			s.threshold, len(s.committed), len(s.silent), len(s.lost)).With("silent", nonNil(s.silent))
+			s.threshold, shares, len(s.silent), len(s.lost)).With("silent", nonNil(s.silent))
 	case len(intersect(peers, s.committed)) == 0:
 		return wire.Errorf(wire.TooFewMembers, "at least one responsive member with its share must stay; replace the members in two steps").
 			With("silent", nonNil(s.silent))
@@ -152,21 +211,9 @@ func (r *Record) checkNewMembers(peers []wire.Baseboard, s holderStatus) error {
 	return nil
 }
 
-// checkRemovalOnly validates peers once a change has begun to commit. Only unresponsive sleds and
-// sleds that lost their share may be dropped. All remaining peers must have committed, and must
-// reach the threshold.
-func (r *Record) checkRemovalOnly(peers []wire.Baseboard, s holderStatus) error {
-	if len(subtract(peers, intersect(r.Peers, s.committed))) == 0 && len(peers) >= s.threshold &&
-		len(subtract(r.Peers, slices.Concat(peers, s.silent, s.lost))) == 0 {
-		return nil
-	}
-	return wire.Errorf(wire.MembershipChangeNoLongerAllowed, "epoch %d is being committed: until this change ends, you can only remove members that do not respond or "+
-		"have lost their share, and only after all others (at least %d) have committed", r.epochToPreserve(), s.threshold)
-}
-
 // markEpochCommitted makes the current epoch the last committed epoch.
 func (r *Record) markEpochCommitted() {
-	r.LastCommitted = new(r.Epoch)
+	r.LastCommitted, r.Superseded, r.Unseen = new(r.Epoch), nil, nil
 	if c := r.Change; c != nil {
 		// Started lists the sleds that acked a start request since the commit
 		c.Bound, c.Holders, c.Started = true, r.Peers, nil
@@ -198,6 +245,8 @@ func (r *Record) admitPeers(ids []string) {
 	r.markHivesGone(func(h Hive) bool { return !slices.Contains(r.Peers, h.Sled) })
 	if r.Sleds = sleds; r.Change != nil {
 		r.Subnets, r.Expunged = allocated, subtract(r.Known, union(r.Peers, r.Left))
+	} else if allocated > len(sleds) {
+		r.Subnets = allocated
 	}
 }
 

@@ -38,6 +38,7 @@ type Answer struct {
 	Silent   bool                      // the sled did not reply
 	Identity *wire.Identity            // set by a successful wire.SledIdentity
 	Status   *quorum.CoordinatorStatus // set by a successful wire.SledCoordinatorStatus
+	State    *quorum.RackState         // set, with Identity, by a successful wire.SledRackState
 	Others   otherRacks                // other racks that claim the sled; set by Recognize
 }
 

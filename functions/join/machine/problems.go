@@ -77,14 +77,17 @@ func (r *Record) coordinatorProblems(problems []sledProblem, answers []Answer) (
 
 // otherRackProblem describes a sled whose identity carries another rack's ID, and how to free it.
 func otherRackProblem(a Answer) sledProblem {
-	id, advice := *a.Identity.RackID, ""
+	id, keep, advice := *a.Identity.RackID, "", ""
 	if wire.ValidName(id) { // the ID comes from the sled and must be safe to paste into a shell
-		advice = fmt.Sprintf("; free it with: muster call %s '{\"rack_id\":\"%s\"}'",
+		if a.Identity.CommittedEpoch != nil {
+			keep = "; to keep that rack and its secret: muster join adopt NAME --rack-id " + id
+		}
+		advice = fmt.Sprintf("; to erase the sled's share and free it: muster call %s '{\"rack_id\":\"%s\"}'",
 			strings.TrimPrefix(wire.SledSubject(a.From, wire.SledReset), "muster."), id)
 	}
 	switch owner := a.Others.Own; owner { // the name of the rack with that ID; "" if this cluster has none
 	case "":
-		return sledProblem{a.From, "belongs to another rack, " + clipText(id) + ", which is unknown to this cluster" + advice}
+		return sledProblem{a.From, "belongs to another rack, " + clipText(id) + ", which is unknown to this cluster" + keep + advice}
 	case a.Others.First: // the owner's record also lists the sled, and its claim takes precedence over this rack's
 		return claimedProblem(a)
 	default:

@@ -112,7 +112,8 @@ func (c *chaos) move() {
 	case "silence":
 		c.sled().silent = true
 	case "back":
-		c.sled().silent = false
+		s := c.sled()
+		s.silent = s.dead
 	case "break":
 		c.sled().broken[rapid.SampledFrom([]string{wire.SledReconfigure, wire.SledCommit, wire.SledStart, wire.SledNetwork}).Draw(c.t, "op")]++
 	}
@@ -181,7 +182,8 @@ func (c *chaos) tryReset(force bool) {
 	}
 	c.seen["reset"]++
 	for _, s := range c.sleds {
-		if s.rackID == rackID && !slices.Contains(left, s.board) {
+		// A dropped sled that the record never saw can have a share, but only of an abandoned epoch.
+		if s.rackID == rackID && !slices.Contains(left, s.board) && (!s.silent || s.committed != 0) {
 			c.t.Fatalf("a reset leaves nothing: %s has still %s", s.board, s.rackID)
 		}
 	}
@@ -290,6 +292,9 @@ func (c *chaos) runRandomEvents(rt *rapid.T) {
 	}
 	for range rapid.SampledFrom([]int{10, 40, 80, 120, 160}).Draw(rt, "events") {
 		c.move()
+		if err := c.rec.Behind(c.identities()); err != nil {
+			rt.Fatalf("only a restore leaves a record behind: %v\n%s", err, encodeRecord(c.rec))
+		}
 		if c.conflicts > 0 && len(c.wiped) == 0 {
 			rt.Fatalf("no sled ever sees two configurations for one epoch: one was shown another")
 		}

@@ -61,6 +61,9 @@ type Record struct {
 	// Known lists the peers of current and past epochs, except removed sleds that have erased their
 	// state. A reset contacts all of them.
 	Known []wire.Baseboard `json:"known"`
+	// Unseen lists the sleds in Known that have never responded, such as a mistyped one. They hold no
+	// share of a committed epoch, so a correction that drops them also removes them from Known.
+	Unseen []wire.Baseboard `json:"unseen,omitzero"`
 	// Since is the revision of this record that last added a peer. 0 stands for the revision that
 	// holds this value, whose number is unknown before the write. If two racks list the same sled,
 	// the rack with the lower revision gets the sled.
@@ -69,23 +72,25 @@ type Record struct {
 
 	Accepted uint64 `json:"generation"`                  // generation of the desired network config
 	Written  uint64 `json:"written_generation,omitzero"` // last generation that every sled has written
-	Sealed   bool   `json:"sealed,omitzero"`             // a complete request was accepted; start requests can no longer amend the join
+	Sealed   bool   `json:"sealed,omitzero"`             // a complete request was accepted, which fixes the join's network config
 	// the config generation that complete requests return; never changes once set
 	Completed *uint64 `json:"completed_generation,omitzero"`
 	Resetting bool    `json:"resetting,omitzero"` // a reset has begun
 
 	Epoch uint64 `json:"epoch,omitzero"` // highest epoch ever started
 	// the next epoch gets a new secret, and stores this epoch's secret encrypted under it
-	LastCommitted *uint64               `json:"last_committed_epoch,omitzero"`
-	Coordinator   *wire.Baseboard       `json:"coordinator,omitzero"`    // coordinator of Epoch
-	Failures      []coordinatorFailure  `json:"failures,omitzero"`       // cleared when a coordinator creates its shares
-	Told          bool                  `json:"told,omitzero"`           // the coordinator accepted the request to run Epoch
-	SilentSince   *time.Time            `json:"silent_since,omitzero"`   // when the coordinator stopped giving usable replies
-	Config        *quorum.Configuration `json:"config,omitzero"`         // members and share digests of Epoch; set once per epoch
-	Acked         []wire.Baseboard      `json:"acked_prepares,omitzero"` // peers that stored their share of Epoch
-	Committed     []wire.Baseboard      `json:"committed,omitzero"`      // peers that committed Epoch
-	Sleds         []Sled                `json:"sleds,omitzero"`          // members; stored before any agent is started
-	Network       []wire.Baseboard      `json:"network,omitzero"`        // peers that wrote the current network config
+	LastCommitted *uint64 `json:"last_committed_epoch,omitzero"`
+	// Superseded lists the members of LastCommitted while a join works on a later epoch.
+	Superseded  []wire.Baseboard      `json:"superseded,omitzero"`
+	Coordinator *wire.Baseboard       `json:"coordinator,omitzero"`    // coordinator of Epoch
+	Failures    []coordinatorFailure  `json:"failures,omitzero"`       // cleared when a coordinator creates its shares
+	Told        bool                  `json:"told,omitzero"`           // the coordinator accepted the request to run Epoch
+	SilentSince *time.Time            `json:"silent_since,omitzero"`   // when the coordinator stopped giving usable replies
+	Config      *quorum.Configuration `json:"config,omitzero"`         // members and share digests of Epoch; set once per epoch
+	Acked       []wire.Baseboard      `json:"acked_prepares,omitzero"` // peers that stored their share of Epoch
+	Committed   []wire.Baseboard      `json:"committed,omitzero"`      // peers that committed Epoch
+	Sleds       []Sled                `json:"sleds,omitzero"`          // members; stored before any agent is started
+	Network     []wire.Baseboard      `json:"network,omitzero"`        // peers that wrote the current network config
 	// Again means that all peers acked that config once, and are being sent it a second time to
 	// verify that they still have it.
 	Again bool `json:"again,omitzero"`

@@ -23,7 +23,7 @@ func fullRecord() *Record {
 		SilentSince: &now, Config: &quorum.Configuration{}, Acked: one, Committed: one, Sleds: []Sled{{}}, Network: one, Again: true, Lost: one,
 		Problems: []sledProblem{{}}, Failures: []coordinatorFailure{{}},
 		Change: &Change{Kind: wire.ChangeMembers}, LastChange: &wire.RackChanged{}, Turn: 1, Tried: 1, Subnets: 1, Expunged: one, Left: one,
-		Hives: []Hive{{}},
+		Hives: []Hive{{}}, Unseen: one, Superseded: one,
 	}
 }
 

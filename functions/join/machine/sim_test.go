@@ -3,6 +3,7 @@ package machine
 import (
 	"crypto/sha3"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +23,7 @@ type simulation struct {
 	rec      *Record                            // the stored record; never modified in place
 	since    time.Time                          // when rec was stored
 	older    []*Record                          // earlier versions of rec, for drivers that read a stale record
+	backups  []backup                           // every revision, for a restore
 	configs  map[uint64]*wire.RackNetworkConfig // stored network configs, by generation
 	sleds    map[wire.Baseboard]*modelSled
 	inFlight []*message
@@ -95,13 +97,14 @@ func (w *simulation) update(change func(*Record) (bool, error)) (changed bool, e
 		w.checkWrite(w.rec, doc, after)
 		w.older = append(w.older, w.rec)
 		w.rec, w.since = doc, w.now
+		w.backups = append(w.backups, backup{doc, maps.Clone(w.configs)})
 	}
 	return changed, err
 }
 
 // remove deletes the rack, as the last step of a reset does.
 func (w *simulation) remove() {
-	w.rec, w.older = &Record{}, nil
+	w.rec, w.older, w.rescued = &Record{}, nil, false
 	clear(w.configs)
 	clear(w.subnets)
 }
@@ -115,6 +118,9 @@ func (w *simulation) sendRequests(driver int, base *Record) {
 		age = w.age()
 	}
 	r := &round{base: base, asks: Plan(base, age), answers: map[int]Answer{}, losses: w.losses}
+	if (base.State == Requested || base.State == Starting) && base.Behind(w.ask(base, nil, wire.SledIdentity)) != nil && w.restored {
+		r.asks = nil
+	}
 	w.rounds[driver] = r
 	for i, a := range r.asks {
 		body := a.Body
@@ -209,8 +215,12 @@ func (w *simulation) deliver(l *message) {
 			w.recordSuccess(s, l.body)
 		}
 		w.inFlight = append(w.inFlight, &message{to: l.to, round: l.round, ask: l.ask, reply: &a, isReply: true})
+	// The coordinator asks a member for its identity before it sends the share.
+	case s.rackID == l.task.request.RackID && s.committed != l.task.request.Epoch && s.committed > epochOrZero(l.task.request.LastCommittedEpoch):
+		l.task.ended = true
 	default:
 		err := s.prepare(l.task.config, l.key)
+		l.task.ended = l.task.ended || w.restored && err != nil && (err.Code == wire.EpochConflict || err.Code == wire.StaleEpoch)
 		if err == nil {
 			w.recordPrepare(s.board, l.task.config)
 		} else if err.Code == wire.EpochConflict {
@@ -237,7 +247,7 @@ func (w *simulation) deliverAll() {
 // coordinate runs a sled's coordinator task, if it has one: it creates the quorum configuration and
 // sends prepares to the members that have not acked.
 func (w *simulation) coordinate(s *modelSled) {
-	if s.silent || s.task == nil {
+	if s.silent || s.task == nil || s.task.ended {
 		return
 	}
 	t := s.task
@@ -271,15 +281,20 @@ func (w *simulation) coordinateAll() {
 // sleds are available to recover the secret of the last committed epoch.
 func (w *simulation) deal(s *modelSled) *quorum.Configuration {
 	m := s.task.request
+	last := s.configs[epochOrZero(m.LastCommittedEpoch)]
 	if m.LastCommittedEpoch != nil {
-		last := s.configs[*m.LastCommittedEpoch]
+		if last == nil {
+			s.task.ended = true
+			return nil
+		}
 		n := 0
 		for _, b := range last.Baseboards() {
-			if o := w.sleds[b]; !o.silent && o.rackID == m.RackID && o.committed >= *m.LastCommittedEpoch {
+			if o := w.sleds[b]; n < last.Threshold && o.givesShare(w, last, s) {
 				n++
+				s.task.ended = s.task.ended || o.committed > last.Epoch
 			}
 		}
-		if n < last.Threshold {
+		if n < last.Threshold || s.task.ended {
 			return nil
 		}
 	}
@@ -292,6 +307,7 @@ func (w *simulation) deal(s *modelSled) *quorum.Configuration {
 		c.Members = append(c.Members, quorum.Member{Baseboard: b, ShareDigest: sha3.Sum256([]byte(nonce + b.String()))})
 	}
 	w.recordDeal(c)
+	w.basedOn[c] = last
 	return c
 }
 

@@ -36,12 +36,18 @@ func (w *simulation) identityWithClock(b wire.Baseboard) *wire.Identity {
 	return id
 }
 
-func (w *simulation) identities() (all []Answer) {
-	for _, a := range Each(w.rec.Concerned(), wire.SledIdentity, nil) {
-		if w.sleds[a.To].silent {
-			all = append(all, Silent(a))
-		} else {
-			all = append(all, Answer{From: a.To, Op: a.Op, Identity: w.identityWithClock(a.To)})
+func (w *simulation) identities() []Answer { return w.ask(w.rec, w.rec.Concerned(), wire.SledIdentity) }
+
+// ask returns the replies of the given sleds, and of all others that announce the rack of r.
+func (w *simulation) ask(r *Record, sleds []wire.Baseboard, op string) (all []Answer) {
+	for _, b := range w.boards() {
+		switch s := w.sleds[b]; {
+		case s.silent && slices.Contains(sleds, b):
+			all = append(all, Silent(Ask{To: b, Op: op}))
+		case !s.silent && (slices.Contains(sleds, b) || r.Exists() && s.rackID == r.RackID):
+			a := s.answer(w, op, nil)
+			a.Identity = w.identityWithClock(b)
+			all = append(all, a)
 		}
 	}
 	return all
@@ -53,24 +59,32 @@ func (w *simulation) members(peers []wire.Baseboard) func() (bool, error) {
 	base, answers := w.rec, w.identities()
 	peers = slices.SortedFunc(slices.Values(peers), wire.Baseboard.Compare)
 	return func() (bool, error) {
-		return w.update(func(doc *Record) (bool, error) { return doc.SetMembers(base, peers, answers, w.now) })
+		return w.update(func(doc *Record) (bool, error) {
+			changed, err := doc.SetMembers(base, peers, answers, w.now)
+			w.rescued = w.rescued || changed && !doc.Joined()
+			return changed, err
+		})
 	}
 }
 
 func (w *simulation) configure(c *wire.RackNetworkConfig, within time.Duration) (bool, error) {
+	if err := w.rec.At(w.now).Behind(w.identities()); err != nil {
+		return false, err
+	}
 	if err := Untriable(w.identities()); err != nil && within > 0 {
 		return false, err
 	}
 	base, generation := w.rec.At(w.now), uint64(0)
 	if !rackconfig.Same(c, w.configs[base.InForce()]) {
-		generation = base.Highest() + 1
+		for generation = base.Highest() + 1; w.restored && w.configs[generation] != nil; generation++ {
+		}
 	}
 	changed, err := w.update(func(doc *Record) (bool, error) { return doc.Configure(base, generation, within, w.now) })
 	if changed && generation != 0 {
 		if w.configs[generation] != nil {
 			w.t.Fatalf("generation %d is used again", generation)
 		}
-		w.configs[generation] = c
+		w.configs[generation], w.backups[len(w.backups)-1].configs[generation] = c, c
 	}
 	return changed, err
 }
@@ -83,7 +97,7 @@ func (w *simulation) confirm(generation uint64) (bool, error) {
 // duplicate of the order stays in flight.
 func (w *simulation) announce(s *modelSled) {
 	base := w.rec
-	if s.silent || !base.Stray(s.board) {
+	if s.silent || !base.Stray(s.board) || base.Behind(w.identities()) != nil {
 		return
 	}
 	r := &round{base: base, asks: base.Dismiss([]wire.Baseboard{s.board}), answers: map[int]Answer{}}
@@ -113,6 +127,14 @@ func (s *story) doChange(command string, args []string) string {
 		return reply(s.confirm(uint64(numeral(args[0]))))
 	case "announce":
 		s.announce(s.named(args[0]))
+	case "backup":
+		s.saved = s.latestBackup()
+	case "restore":
+		s.restore(s.saved)
+	case "adopt":
+		return reply(s.adopt(slices.Contains(args, "force")))
+	case "observe":
+		return s.summarize(s.observe())
 	case "old":
 		s.named(args[0]).old = true
 	case "subnets":

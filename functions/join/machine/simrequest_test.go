@@ -2,6 +2,7 @@ package machine
 
 import (
 	"errors"
+	"slices"
 
 	"muster/functions/join/rackconfig"
 	"muster/wire"
@@ -80,7 +81,8 @@ func (w *simulation) reset(force bool) (unreachable []wire.Baseboard, err error)
 			return nil, err
 		}
 	}
-	for _, a := range Each(w.rec.Known, wire.SledReset, wire.SledForget{RackID: w.rec.RackID}) {
+	claimants := slices.DeleteFunc(w.boards(), func(b wire.Baseboard) bool { return w.sleds[b].silent || w.sleds[b].rackID != w.rec.RackID })
+	for _, a := range Each(union(w.rec.Known, claimants), wire.SledReset, wire.SledForget{RackID: w.rec.RackID}) {
 		s := w.sleds[a.To]
 		if s.silent {
 			unreachable = append(unreachable, a.To)

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -15,6 +16,7 @@ import (
 type modelSled struct {
 	board  wire.Baseboard
 	silent bool           // neither replies nor sends
+	dead   bool           // silent for good
 	broken map[string]int // number of requests still to fail, by op
 	text   func() string  // generates the error text of those failures; nil for a fixed text
 
@@ -22,6 +24,7 @@ type modelSled struct {
 	rackID     string
 	configs    map[uint64]*quorum.Configuration // prepared epochs
 	committed  uint64                           // last committed epoch
+	commits    map[uint64]bool                  // all committed epochs
 	task       *coordination                    // nil unless the sled is a coordinator
 	started    *wire.StartSledBody
 	generation uint64 // of network
@@ -35,17 +38,18 @@ type modelSled struct {
 type coordination struct {
 	request quorum.Reconfigure
 	config  *quorum.Configuration // nil until created
+	ended   bool                  // a member has a newer epoch
 	acked   []wire.Baseboard
 }
 
 func newModelSled(b wire.Baseboard) *modelSled {
-	return &modelSled{board: b, broken: map[string]int{}, configs: map[uint64]*quorum.Configuration{}}
+	return &modelSled{board: b, broken: map[string]int{}, configs: map[uint64]*quorum.Configuration{}, commits: map[uint64]bool{}}
 }
 
 // wipe erases the sled's stored state, and keeps its ID and injected faults.
 func (s *modelSled) wipe() {
 	fresh := newModelSled(s.board)
-	fresh.silent, fresh.broken, fresh.text, fresh.key = s.silent, s.broken, s.text, s.key+1
+	fresh.dead, fresh.silent, fresh.broken, fresh.text, fresh.key = s.dead, s.silent, s.broken, s.text, s.key+1
 	*s = *fresh
 }
 
@@ -53,7 +57,7 @@ func (s *modelSled) wipe() {
 func (s *modelSled) restart() {
 	s.rollBack()
 	if s.task != nil {
-		s.task = &coordination{request: s.task.request, config: s.task.config}
+		s.task = &coordination{request: s.task.request, config: s.task.config, ended: s.task.ended}
 	}
 }
 
@@ -90,7 +94,11 @@ func (s *modelSled) answer(w *simulation, op string, body any) Answer {
 	}
 	switch b := body.(type) {
 	case nil:
-		out.Identity = s.identity()
+		if out.Identity = s.identity(); op == wire.SledRackState {
+			out.State = s.rackState()
+		}
+	case recommit:
+		out.Err = s.recommit(b)
 	case wire.SledEpoch:
 		out.Status, out.Err = s.status(b)
 	case quorum.Reconfigure:
@@ -117,13 +125,38 @@ func (s *modelSled) identity() *wire.Identity {
 	if s.rackID != "" {
 		id.RackID = new(s.rackID)
 	}
-	if e := s.highest(); e > 0 && s.configs[e] != nil {
-		id.PreparedEpoch = &e
+	if len(s.configs) > 0 {
+		id.PreparedEpoch = new(slices.Max(slices.Collect(maps.Keys(s.configs))))
+	}
+	if s.started != nil {
+		id.SledID = s.started.ID
+	}
+	if id.ConfirmedGeneration, id.TriedGeneration = s.confirmed().Generation, s.rolledBack; s.trial != nil {
+		id.TriedGeneration = s.generation
 	}
 	if s.committed > 0 {
 		id.CommittedEpoch = new(s.committed)
 	}
 	return id
+}
+
+// confirmed returns the newest config that is not on trial.
+func (s *modelSled) confirmed() wire.RackNetwork {
+	if s.trial != nil {
+		return s.trial.Back
+	}
+	return wire.RackNetwork{Generation: s.generation, Config: s.network}
+}
+
+func (s *modelSled) rackState() *quorum.RackState {
+	state := &quorum.RackState{Identity: *s.identity(), HighestEpoch: s.highest(), Start: s.started}
+	for _, e := range slices.Sorted(maps.Keys(s.configs)) {
+		state.Epochs = append(state.Epochs, quorum.HeldEpoch{Config: *s.configs[e], Committed: s.commits[e]})
+	}
+	if n := s.confirmed(); n.Config != nil {
+		state.Network = &n
+	}
+	return state
 }
 
 func (s *modelSled) reconfigure(m quorum.Reconfigure) *wire.Error {
@@ -156,7 +189,7 @@ func (s *modelSled) reconfigure(m quorum.Reconfigure) *wire.Error {
 
 func (s *modelSled) status(of wire.SledEpoch) (*quorum.CoordinatorStatus, *wire.Error) {
 	switch {
-	case s.task == nil, s.task.request.RackID != of.RackID, s.task.request.Epoch != of.Epoch:
+	case s.task == nil, s.task.ended, s.task.request.RackID != of.RackID, s.task.request.Epoch != of.Epoch:
 		return nil, wire.Errorf(wire.NotCoordinator, "coordinates nothing")
 	case s.task.config == nil:
 		return nil, wire.Errorf(wire.Busy, "the configuration is not made yet")
@@ -198,15 +231,49 @@ func (s *modelSled) commit(m quorum.Commit) *wire.Error {
 	switch {
 	case s.foreign(m.RackID):
 		return wire.Errorf(wire.WrongRack, "of another rack")
-	case m.Epoch == s.committed:
+	case s.commits[m.Epoch]:
 		return nil
 	case m.Epoch < s.highest():
 		return wire.Errorf(wire.StaleEpoch, "there is a higher epoch")
 	case s.configs[m.Epoch] == nil:
 		return wire.Errorf(wire.NotPrepared, "not prepared")
 	}
-	s.committed = m.Epoch
+	s.markCommitted(m.Epoch)
 	return nil
+}
+
+func (s *modelSled) markCommitted(epoch uint64) {
+	s.committed, s.commits[epoch] = epoch, true
+	maps.DeleteFunc(s.configs, func(e uint64, _ *quorum.Configuration) bool { return e < epoch && !s.commits[e] })
+}
+
+func (s *modelSled) recommit(m recommit) *wire.Error {
+	switch {
+	case s.foreign(m.RackID):
+		return wire.Errorf(wire.WrongRack, "of another rack")
+	case s.committed == m.Epoch, s.committed < m.Epoch && s.configs[m.Epoch] == nil:
+		return nil
+	case s.committed != m.last:
+		return wire.Errorf(wire.StaleEpoch, "has committed another epoch")
+	}
+	maps.DeleteFunc(s.commits, func(e uint64, _ bool) bool { return e > m.Epoch })
+	if s.committed = slices.Max(append(slices.Collect(maps.Keys(s.commits)), 0)); s.configs[m.Epoch] != nil {
+		s.markCommitted(m.Epoch)
+	}
+	return nil
+}
+
+// givesShare reports whether the sled gives its share of c to the requester. It commits c if only
+// the requester has.
+func (s *modelSled) givesShare(w *simulation, c *quorum.Configuration, requester *modelSled) bool {
+	if s.silent || s.configs[c.Epoch] != c {
+		return false
+	}
+	if c.Epoch > s.committed && requester.commits[c.Epoch] {
+		s.markCommitted(c.Epoch)
+		w.recordSuccess(s, quorum.Commit{RackID: c.RackID, Epoch: c.Epoch})
+	}
+	return s == requester || s.commits[c.Epoch] && slices.Contains(s.configs[s.committed].Baseboards(), requester.board)
 }
 
 func (s *modelSled) start(m startRequest) *wire.Error {
@@ -214,7 +281,7 @@ func (s *modelSled) start(m startRequest) *wire.Error {
 	switch {
 	case s.foreign(b.RackID):
 		return wire.Errorf(wire.WrongRack, "of another rack")
-	case s.committed != m.epoch:
+	case !s.commits[m.epoch]:
 		return wire.Errorf(wire.NotPrepared, "not committed")
 	case s.started != nil && *s.started != b:
 		return wire.Errorf(wire.AlreadyStarted, "started as another")
@@ -229,7 +296,7 @@ func (s *modelSled) configure(m wire.SledNetworkConfig, now time.Time) *wire.Err
 		return wire.Errorf(wire.NotPrepared, "of no rack")
 	case s.foreign(m.RackID):
 		return wire.Errorf(wire.WrongRack, "of another rack")
-	case s.committed != m.Epoch:
+	case !s.commits[m.Epoch]:
 		return wire.Errorf(wire.NotPrepared, "not committed")
 	case m.Generation < s.generation:
 		return wire.Errorf(wire.StaleGeneration, "has generation %d", s.generation)
@@ -240,8 +307,12 @@ func (s *modelSled) configure(m wire.SledNetworkConfig, now time.Time) *wire.Err
 		return wire.Errorf(wire.StaleGeneration, "went back")
 	case m.Generation == s.generation:
 		return nil
+	case m.Trial.Back.Generation < s.confirmed().Generation:
+		return wire.Errorf(wire.StaleGeneration, "has a newer config to go back to")
 	}
-	s.generation, s.network, s.trial = m.Generation, m.Config, m.Trial
+	if s.generation, s.network, s.trial = m.Generation, m.Config, m.Trial; m.Trial == nil && m.Generation >= s.rolledBack {
+		s.rolledBack = 0
+	}
 	return nil
 }
 

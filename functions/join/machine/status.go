@@ -107,7 +107,7 @@ func Describe(rack string, r *Record) Status {
 		if !sled.Started {
 			line.StartState = startState{"in_progress", sled.LastError}
 		}
-		if !r.agentStarted(sled) && (r.Change == nil || r.State == StartingAgents) {
+		if !r.agentStarted(sled) && r.State == StartingAgents {
 			s.Missing = append(s.Missing, sled.Baseboard)
 		}
 		s.Sleds = append(s.Sleds, line)

@@ -43,6 +43,9 @@ var updateStories = flag.Bool("update-stories", false, "rewrite testdata/*.txt w
 //	configure 2 5m           put network config 2 on trial for 5 minutes
 //	confirm 3                confirm generation 3
 //	announce a, old a        process a sled's announcement; make a sled run an older release
+//	backup, restore          save the record and its configs; return to them
+//	adopt [force]            send adopt
+//	observe                  like status, with what the sleds say of themselves
 //	subnets                  print each member's subnet number
 func TestStories(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
@@ -87,6 +90,7 @@ func runStory(t *testing.T, file string) {
 // story executes script commands on a simulation.
 type story struct {
 	*simulation
+	saved   backup
 	counted int // number of writes at the last writes command
 }
 
@@ -120,7 +124,7 @@ func (s *story) do(command string, args []string) string {
 		}
 		return fmt.Sprintf("generation=%d", generation)
 	case "status":
-		return s.status()
+		return s.summarize(Describe("r1", s.rec))
 	case "operation":
 		o := Operation(s.rec)
 		return strings.Join(strings.Fields(fmt.Sprintf("%s %s", o.Status, o.Step)), " ")
@@ -244,9 +248,8 @@ func (s *story) start(kind string, args []string) string {
 	return fmt.Sprintf("id=%s gen=%d unchanged", out.ID, out.Generation)
 }
 
-// status returns a one-line summary of the reply of join.status.
-func (s *story) status() string {
-	st := Describe("r1", s.rec)
+// summarize returns a one-line summary of the reply of join.status.
+func (s *story) summarize(st Status) string {
 	out := []string{string(st.State)}
 	say := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	if st.Config != nil {

@@ -1,0 +1,279 @@
+package machine
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"muster/functions/join/quorum"
+	"muster/functions/join/rackconfig"
+	"muster/wire"
+)
+
+// This file rebuilds a rack's record from the sleds' replies to [wire.SledRackState].
+
+// Adoption is an adopt request, evaluated against a snapshot of the record.
+type Adoption struct {
+	// Network is the newest confirmed config of any member. It is nil if the record's config is newer.
+	Network *wire.RackNetwork
+	// Highest is the highest generation that the record or any member has had.
+	Highest uint64
+	// Disputed means that members have different configs under Network.Generation.
+	Disputed bool
+
+	base    *Record               // the snapshot
+	own     *Record               // base, or the start of a new record if base is not that of this rack ID
+	config  *quorum.Configuration // of the adopted epoch
+	answers []Answer              // the successful replies
+}
+
+// Adopt decides which epoch and network config the rack with ids.RackID continues with.
+//
+// The newest epoch that a sled or the record knows as committed wins, provided that a threshold of
+// its members report the same configuration. Otherwise Adopt fails, because going on with an older
+// epoch loses a secret. With force it takes the highest epoch that a threshold report.
+func Adopt(base *Record, ids Fresh, answers []Answer, force bool) (*Adoption, error) {
+	a := &Adoption{base: base, own: base}
+	if base.RackID != ids.RackID {
+		if base.Epoch != 0 { // sleds may be tied to the other ID
+			return nil, wire.Invalid("rack_id", "this name belongs to the rack %s; adopt %s under another name", base.RackID, ids.RackID)
+		}
+		a.own = &Record{Kind: cmp.Or(base.Kind, ByJoin), ID: cmp.Or(base.ID, ids.ID), RackID: ids.RackID}
+	}
+	a.answers = slices.DeleteFunc(slices.Clone(answers), func(s Answer) bool { return s.State == nil })
+	if err := a.chooseEpoch(force); err != nil {
+		return nil, err
+	}
+	a.chooseNetwork()
+	if a.Network == nil && !base.Exists() {
+		return nil, wire.Errorf(wire.MultirackJoinNotStarted, "no sled has a network config yet; send the rack's start request again, and then adopt it")
+	}
+	for _, s := range a.members() {
+		if s.Start != nil && subnetNumber(a.Subnet(), s.Start.Subnet) == 0 {
+			return nil, wire.Invalid("rack_id", "the subnet of sled %s is outside the rack_subnet %s", s.Identity.Baseboard, a.Subnet())
+		}
+	}
+	return a, nil
+}
+
+// states returns the replies of the sleds that belong to the rack.
+func (a *Adoption) states() (all []*quorum.RackState) {
+	for _, s := range a.answers {
+		if a.own.owns(s.Identity) {
+			all = append(all, s.State)
+		}
+	}
+	return all
+}
+
+// holders returns the replies of the members of c that hold a share of it.
+func (a *Adoption) holders(c *quorum.Configuration) []*quorum.RackState {
+	return slices.DeleteFunc(a.states(), func(s *quorum.RackState) bool {
+		_, member := c.ShareDigest(s.Identity.Baseboard)
+		return !member || !slices.ContainsFunc(s.Epochs, func(e quorum.HeldEpoch) bool { return e.Config.Equal(*c) })
+	})
+}
+
+// members returns the replies of the adopted epoch's members that still belong to the rack.
+func (a *Adoption) members() []*quorum.RackState {
+	return slices.DeleteFunc(a.states(), func(s *quorum.RackState) bool {
+		return !slices.Contains(a.config.Baseboards(), s.Identity.Baseboard)
+	})
+}
+
+// silent returns the given sleds that did not reply.
+func (a *Adoption) silent(sleds []wire.Baseboard) []wire.Baseboard {
+	return slices.DeleteFunc(sleds, func(b wire.Baseboard) bool {
+		return slices.ContainsFunc(a.answers, func(s Answer) bool { return s.From == b })
+	})
+}
+
+func (a *Adoption) chooseEpoch(force bool) error {
+	var configs []*quorum.Configuration // highest epoch first
+	newest := a.own.committedEpoch()
+	for _, s := range a.states() {
+		for _, e := range s.Epochs {
+			if e.Config.Validate() != nil || e.Config.RackID != a.own.RackID || slices.ContainsFunc(configs, func(c *quorum.Configuration) bool { return c.Equal(e.Config) }) {
+				continue
+			}
+			configs = append(configs, &e.Config)
+		}
+		newest = max(newest, epochOrZero(s.Identity.CommittedEpoch))
+	}
+	slices.SortStableFunc(configs, func(x, y *quorum.Configuration) int { return cmp.Compare(y.Epoch, x.Epoch) })
+	recoverable := func(c *quorum.Configuration) bool { return len(a.holders(c)) >= c.Threshold }
+	var missing []wire.Baseboard
+	for _, c := range configs {
+		silent := a.silent(c.Baseboards())
+		switch {
+		// Silent members may have committed a higher epoch, and used its secret if they are a threshold.
+		case c.Epoch > newest && len(c.Members)-len(silent) < c.Threshold && len(a.holders(c)) == len(c.Members)-len(silent) && !force:
+			return errTooFewToAdopt(c.Epoch, silent)
+		case c.Epoch == newest && recoverable(c):
+			a.config = c
+			return nil
+		case c.Epoch == newest:
+			missing = silent
+		}
+	}
+	if i := slices.IndexFunc(configs, recoverable); force && i >= 0 {
+		a.config = configs[i]
+		return nil
+	} else if force || newest == 0 {
+		return wire.Errorf(wire.TooFewMembers, "the %d sleds of this rack that respond cannot recover the secret of any committed epoch; start the others, "+
+			"and upgrade those of an older release", len(a.states()))
+	}
+	if missing == nil {
+		missing = a.silent(a.own.Concerned())
+	}
+	return errTooFewToAdopt(newest, missing)
+}
+
+func errTooFewToAdopt(epoch uint64, silent []wire.Baseboard) error {
+	return wire.Errorf(wire.TooFewMembers, "too few sleds respond with a share of epoch %d, and %v do not respond. Start them, with a new --token if a restore has lost "+
+		"their user, and upgrade those of an older release. Only if they are gone for good, force gives up that epoch's secret", epoch, silent).With("silent", nonNil(silent))
+}
+
+// chooseNetwork trusts a single member, because a config reaches a sled without a trial only after
+// it was confirmed.
+func (a *Adoption) chooseNetwork() {
+	a.Highest = a.base.Highest()
+	for _, s := range a.members() {
+		a.Highest = max(a.Highest, s.Identity.ConfirmedGeneration, s.Identity.TriedGeneration)
+		switch n := s.Network; {
+		case n == nil || n.Config == nil || n.Generation < a.own.Accepted:
+		case a.Network == nil || n.Generation > a.Network.Generation:
+			a.Network, a.Disputed = n, false
+		case n.Generation == a.Network.Generation && !rackconfig.Same(n.Config, a.Network.Config):
+			a.Disputed = true
+		}
+	}
+}
+
+// Subnet returns the rack's subnet.
+func (a *Adoption) Subnet() string {
+	if a.Network == nil {
+		return a.base.RackSubnet
+	}
+	return rackconfig.Normal(&wire.JoinRequest{RackNetworkConfig: a.Network.Config}).RackNetworkConfig.RackSubnet
+}
+
+// subnetNumber returns the position of a sled's subnet in the rack's, from 1, or 0 if it has none.
+func subnetNumber(rack string, sled wire.Subnet) int {
+	p, err := netip.ParsePrefix(sled.Net)
+	if err != nil {
+		return 0
+	}
+	n := int(p.Addr().As16()[7])
+	if net, err := rackconfig.SledSubnet(rack, n); err != nil || net != sled.Net {
+		return 0
+	}
+	return n
+}
+
+// Needed reports whether Apply would change the record.
+func (a *Adoption) Needed() bool {
+	return a.own != a.base || a.base.Resetting || a.base.committedEpoch() != a.config.Epoch || a.base.Behind(a.answers) != nil
+}
+
+// Apply rebuilds r, and reports whether it changed. generation is the one under which a.Network is
+// stored, or 0 if that is nil. The rack counts as joined afterwards. If the sleds were in the middle
+// of a change, a new epoch for the adopted members ends it. Apply returns ErrMoved if r has moved on
+// since the snapshot.
+func (a *Adoption) Apply(r *Record, generation uint64) (bool, error) {
+	if b := a.base; r.ID != b.ID || r.RackID != b.RackID || r.Turn != b.Turn || r.Epoch != b.Epoch || r.committedEpoch() != b.committedEpoch() ||
+		r.Accepted != b.Accepted || r.Resetting != b.Resetting || len(r.Sleds) != len(b.Sleds) {
+		return false, ErrMoved
+	}
+	if !a.Needed() {
+		return false, nil
+	}
+	old, peers := a.own, a.config.Baseboards()
+	next := &Record{
+		Kind: old.Kind, ID: old.ID, RackID: old.RackID, Peers: peers, Known: union(subtract(old.Known, old.Unseen), peers), RackSubnet: a.Subnet(),
+		Accepted: cmp.Or(generation, r.Accepted), Written: old.Written, Sealed: old.Kind == ByJoin, Completed: old.Completed,
+		Epoch: max(old.Epoch, a.config.Epoch), LastCommitted: new(a.config.Epoch), Turn: r.Turn + 1, Left: subtract(old.Left, peers), Hives: slices.Clone(r.Hives), Rest: r.Rest,
+	}
+	if next.State = next.finalState(); old.Sealed && !old.Joined() {
+		next.Completed = new(old.Accepted) // the complete request had fixed it
+	}
+	if a.Highest > next.Accepted {
+		next.Tried = a.Highest
+	}
+	for _, s := range a.states() {
+		next.Known, next.Epoch = union(next.Known, []wire.Baseboard{s.Identity.Baseboard}), max(next.Epoch, s.HighestEpoch)
+	}
+	next.Known = subtract(next.Known, next.Left)
+	a.assignSleds(next)
+	next.markHivesGone(func(h Hive) bool { return !slices.Contains(peers, h.Sled) })
+
+	unfinished, written := next.Epoch > a.config.Epoch, 0
+	for _, s := range a.holders(a.config) {
+		unfinished = unfinished || epochOrZero(s.Identity.CommittedEpoch) != a.config.Epoch || !s.Identity.Started
+		if id := s.Identity; id.NetworkGeneration == next.Accepted && id.ConfirmedGeneration == next.Accepted {
+			written++
+		}
+	}
+	switch {
+	case unfinished: // former members keep their shares until the new epoch is committed
+		next.beginChange(Change{Kind: wire.ChangeMembers, Former: peers, Holders: peers, Reshare: true}, Starting)
+	case written < len(peers):
+		next.Expunged = subtract(next.Known, peers)
+		next.beginNetworkChange(nil)
+	default:
+		next.Expunged, next.Written = subtract(next.Known, peers), next.Accepted
+	}
+	*r = *next
+	return true, nil
+}
+
+// assignSleds sets the members' IDs and subnets from their start requests, or else from the old
+// record. A member that is in neither may have a subnet, so one is reserved for it.
+func (a *Adoption) assignSleds(next *Record) {
+	sleds, taken := map[wire.Baseboard]Sled{}, map[wire.Subnet]bool{}
+	next.Subnets = a.own.subnetsAllocated()
+	for _, s := range a.states() {
+		if b := s.Identity.Baseboard; s.Start != nil {
+			sleds[b], taken[s.Start.Subnet] = Sled{Baseboard: b, ID: s.Start.ID, Subnet: s.Start.Subnet, Started: s.Identity.Started}, true
+			next.Subnets = max(next.Subnets, subnetNumber(next.RackSubnet, s.Start.Subnet))
+		}
+	}
+	for _, s := range a.own.Sleds {
+		if _, reported := sleds[s.Baseboard]; !reported && !taken[s.Subnet] {
+			sleds[s.Baseboard] = s
+		}
+	}
+	for _, b := range next.Peers {
+		if s, ok := sleds[b]; ok {
+			next.Sleds = append(next.Sleds, s)
+		} else if len(a.silent([]wire.Baseboard{b})) > 0 {
+			next.Subnets++
+		}
+	}
+}
+
+// recommit is the body of a commit request that overrides a sled's higher epochs.
+type recommit struct {
+	quorum.Commit
+
+	last uint64 // the epoch that the sled has last committed
+}
+
+// Headers returns the NATS headers to send with the request.
+func (c recommit) Headers() map[string]string {
+	return map[string]string{wire.HeaderLastCommitted: strconv.FormatUint(c.last, 10)}
+}
+
+// Commits returns the requests that make the adopted epoch the last committed one on every sled
+// that holds a share of it, or has committed a higher one. They are sent after Apply's result is
+// stored.
+func (a *Adoption) Commits() (asks []Ask) {
+	holders := a.holders(a.config)
+	for _, s := range a.states() {
+		if last := epochOrZero(s.Identity.CommittedEpoch); last > a.config.Epoch || last < a.config.Epoch && slices.Contains(holders, s) {
+			asks = append(asks, Ask{s.Identity.Baseboard, wire.SledCommit, recommit{quorum.Commit{RackID: a.own.RackID, Epoch: a.config.Epoch}, last}})
+		}
+	}
+	return asks
+}
