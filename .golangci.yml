@@ -450,6 +450,7 @@ linters:
             - muster/cmd/muster/internal/node$
             - muster/cmd/muster/internal/pki$
             - muster/cmd/muster/internal/progress$
+            - muster/cmd/muster/internal/prompt$
             - muster/cmd/muster/internal/role$
             - muster/cmd/muster/internal/ship$
             - muster/cmd/muster/internal/users$

@@ -34,7 +34,7 @@ func TestOps_Examples(t *testing.T) {
 				for _, example := range examples {
 					example, _, _ = strings.Cut(example, " < ")
 					words, _ := splitCommandLine(t, example)
-					r := muster.Run(append(words[1:], "--nats", away)...)
+					r := muster.RunIn("a value", append(words[1:], "--nats", away)...)
 					if unconnected := r.Code == cli.Unavailable && strings.Contains(r.Err, "connect to NATS"); !unconnected && !strings.Contains(r.Err, "no such file") {
 						t.Errorf("%s: %+v", example, r)
 					}
