@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"muster/internal/health"
+	"muster/internal/reserve"
 	"muster/runtime/server"
 	"muster/wire"
 )
@@ -25,11 +26,6 @@ import (
 
 // The byte limit of a new events stream.
 const (
-	eventsShare = 4 // the stream gets at most 1/eventsShare of the storage
-	// upper bound, because any server that restores a backup must be able to reserve the whole
-	// limit
-	eventsMaxBytes = 2 << 30
-
 	// eventsDefaultBytes applies when the storage size is unknown. It is deliberately not a round
 	// number such as 1 GiB: if it equaled max_file_store, the stream would reserve all storage and
 	// no other stream could be created.
@@ -131,8 +127,8 @@ func (a *Account) reservable(ctx context.Context, previous int64) (int64, error)
 }
 
 // createStream creates a stream. If its config has a byte limit, createStream replaces that with
-// 1/share of the available storage, provided that the storage's size is known.
-func (a *Account) createStream(ctx context.Context, config jetstream.StreamConfig, share int64) (jetstream.Stream, error) {
+// its share of the available storage, provided that the storage's size is known.
+func (a *Account) createStream(ctx context.Context, config jetstream.StreamConfig) (jetstream.Stream, error) {
 	if config.MaxBytes <= 0 {
 		return a.link.MakeStream(ctx, config)
 	}
@@ -141,7 +137,7 @@ func (a *Account) createStream(ctx context.Context, config jetstream.StreamConfi
 		return nil, err
 	}
 	if available > 0 {
-		config.MaxBytes = min(max(available/share, 1), eventsMaxBytes)
+		config.MaxBytes = reserve.Share(config.Name, available)
 	}
 	for {
 		stream, err := a.link.MakeStream(ctx, config)

@@ -19,12 +19,9 @@ import (
 
 // This file has the JetStream operations that only custom functions and their registry need.
 
-// The byte limits of a custom function's new streams: a share of the storage, or a default if the
-// storage's size is unknown. JetStream reserves them, so they also limit the number of functions.
-const (
-	customBucketShare, customBucketBytes = 20, 500 << 20
-	customEventsShare, customEventsBytes = 100, 100 << 20
-)
+// The byte limits of a custom function's new streams if the storage's size is unknown. JetStream
+// reserves them, so they also limit the number of functions.
+const customBucketBytes, customEventsBytes = 500 << 20, 100 << 20
 
 // Provision creates the events stream of a custom function's bucket, unless it exists. If
 // withBucket is true, it first does the same for the bucket.
@@ -33,12 +30,11 @@ func (a *Account) Provision(ctx context.Context, bucket spec.BucketSpec, withBuc
 	records.MaxBytes, events.MaxBytes = customBucketBytes, customEventsBytes
 	for _, s := range []struct {
 		config jetstream.StreamConfig
-		share  int64
 		create bool
-	}{{records, customBucketShare, withBucket}, {events, customEventsShare, true}} {
+	}{{records, withBucket}, {events, true}} {
 		_, err := a.link.JS.Stream(ctx, s.config.Name)
 		if errors.Is(err, jetstream.ErrStreamNotFound) && s.create {
-			_, err = a.createStream(ctx, s.config, s.share)
+			_, err = a.createStream(ctx, s.config)
 		}
 		if err != nil && !errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) {
 			return server.Refuses("stream "+s.config.Name, err)

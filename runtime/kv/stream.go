@@ -118,7 +118,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 		if recreating {
 			s.account.link.Log.Warn("stream is missing; recreating it", "stream", s.spec.Name)
 		}
-		got, err = s.account.createStream(ctx, want, eventsShare)
+		got, err = s.account.createStream(ctx, want)
 		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it concurrently
 			got, err = s.account.link.JS.Stream(ctx, s.spec.Name)
 		}

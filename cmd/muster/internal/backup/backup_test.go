@@ -43,7 +43,7 @@ func startWithBucket(t *testing.T) (*nats.Conn, jetstream.JetStream) {
 // restored restores a backup into a new server, and returns the bucket there.
 func restored(t *testing.T, backup []byte) (*nats.Conn, jetstream.Stream) {
 	nc := natstest.Connect(t, natstest.StartOne(t).URL())
-	if err := must(Open(bytes.NewReader(backup))).Restore(t.Context(), nc, 1, nil, slog.New(slog.DiscardHandler)); err != nil {
+	if err := must(Open(bytes.NewReader(backup))).Restore(t.Context(), nc, 1, 1<<30, nil, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	return nc, must(must(jetstream.New(nc)).Stream(t.Context(), bucket))
@@ -74,6 +74,9 @@ func TestRoundTrip(t *testing.T) {
 			t.Errorf("summary %+v", summary)
 		}
 		second, stream := restored(t, file.Bytes())
+		if want := must(Open(bytes.NewReader(file.Bytes()))).Sizes().Bytes(); int64(stream.CachedInfo().State.Bytes) != want {
+			t.Errorf("the restore takes %d bytes, and was predicted to take %d", stream.CachedInfo().State.Bytes, want)
+		}
 		if diff := cmp.Diff(messagesOf(t, nc), messagesOf(t, second)); diff != "" || stream.CachedInfo().State.LastSeq != 7 {
 			t.Errorf("last sequence %d, messages (-original +restored):\n%.2000s", stream.CachedInfo().State.LastSeq, diff)
 		}

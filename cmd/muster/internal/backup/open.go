@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/cmd/muster/internal/users"
+	"muster/internal/reserve"
 )
 
 // File is a backup that has been read once and found complete.
@@ -133,8 +134,25 @@ func (s *streamIndex) add(m *message) error {
 	if s.state.Msgs == 0 {
 		s.state.FirstSeq = m.Seq
 	}
-	s.state.Msgs, s.state.Bytes, s.state.LastSeq = s.state.Msgs+1, s.state.Bytes+uint64(size), m.Seq
+	s.state.Msgs, s.state.Bytes, s.state.LastSeq = s.state.Msgs+1, s.state.Bytes+uint64(storedSize(m)), m.Seq
 	return nil
+}
+
+// storedSize returns the bytes that JetStream counts for a message.
+func storedSize(m *message) int {
+	size := 30 + len(m.Subject) + len(m.Data)
+	if len(m.Header) > 0 {
+		size += 4 + len(m.Header)
+	}
+	return size
+}
+
+// Sizes returns the storage that each stream needs on each node, and its limit in the backup.
+func (f *File) Sizes() (all reserve.Streams) {
+	for _, s := range f.streams {
+		all = append(all, reserve.Stream{Name: s.config.Name, Bytes: int64(s.state.Bytes), Limit: s.config.MaxBytes}) //nolint:gosec // no backup has 2^63 bytes
+	}
+	return all
 }
 
 func decodeHeader(encoded []byte) (nats.Header, error) {

@@ -31,8 +31,9 @@ const (
 
 // Restore deletes Muster's streams from the account that nc is connected to, and stores those of
 // the backup. It returns when every server has all messages. settings holds this release's stream
-// configurations, which replace those in the backup except for the retention limits.
-func (f *File) Restore(ctx context.Context, nc *nats.Conn, replicas int, settings []jetstream.StreamConfig, log *slog.Logger) error {
+// configurations, which replace those in the backup except for the retention limits. It lowers
+// the size limits to fit storage, the bytes that each server has.
+func (f *File) Restore(ctx context.Context, nc *nats.Conn, replicas int, storage int64, settings []jetstream.StreamConfig, log *slog.Logger) error {
 	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(requestTimeout))
 	if err != nil {
 		return err
@@ -55,9 +56,10 @@ func (f *File) Restore(ctx context.Context, nc *nats.Conn, replicas int, setting
 		config := s.config
 		if i := slices.IndexFunc(settings, func(c jetstream.StreamConfig) bool { return c.Name == config.Name }); i >= 0 {
 			config = settings[i]
-			config.MaxAge, config.MaxBytes = s.config.MaxAge, s.config.MaxBytes
+			config.MaxAge = s.config.MaxAge
 		}
 		config.Replicas, config.Placement, config.Metadata = 1, nil, nil
+		config.MaxBytes = -1 // JetStream restores and replicates a stream only into unreserved space
 		log.Info("restoring a stream", "stream", config.Name, "messages", s.state.Msgs)
 		if err := s.restore(ctx, nc, config, r); err != nil {
 			return fmt.Errorf("restore stream %s: %w", config.Name, err)
@@ -71,6 +73,17 @@ func (f *File) Restore(ctx context.Context, nc *nats.Conn, replicas int, setting
 		log.Info("replicating a stream", "stream", config.Name)
 		if err := replicate(ctx, js, config, replicas); err != nil {
 			return fmt.Errorf("replicate stream %s: %w", config.Name, err)
+		}
+	}
+	for i, s := range f.Sizes().Fit(storage) {
+		config := restored[i]
+		if config.Replicas, config.MaxBytes = replicas, s.Limit; s.Limit <= 0 {
+			continue
+		}
+		if _, err := js.UpdateStream(ctx, config); err != nil {
+			return fmt.Errorf("limit the size of stream %s: %w", s.Name, err)
+		} else if old := f.streams[i].config.MaxBytes; old != s.Limit {
+			log.Info("lowered a stream's size limit to fit --max-file-store", "stream", s.Name, "old", old, "new", s.Limit)
 		}
 	}
 	if f.PendingTriggers() > 0 {

@@ -141,6 +141,9 @@ func (n *Node) start() error {
 	if n.log.js, err = jetstream.New(n.usersConn); err != nil {
 		return err
 	}
+	if err := n.checkStorage(); err != nil {
+		return err
+	}
 	return n.servePeers()
 }
 

@@ -34,19 +34,16 @@ accounts {
   ` + accountEnrol + ` { limits { max_connections: 1000, max_subscriptions: 10, max_payload: 8KB } }
 `
 
-// usersReserve is storage that only the users log may use. The functions reach their account's
-// limit before the server reaches its own, so an admin can still revoke whoever filled the store.
-const usersReserve = 256 << 20
-
 // tlsTimeout is long enough for thousands of clients that reconnect at once.
 const tlsTimeout = 10 * time.Second
 
 // natsOptions returns the options of the node's NATS server.
 func (n *Node) natsOptions() (*server.Options, error) {
 	var conf strings.Builder
-	fmt.Fprintf(&conf, settings, n.MaxFileStore+usersReserve)
+	total, account := n.startLimits()
+	fmt.Fprintf(&conf, settings, total)
 	// An account's limit counts the copies on all nodes.
-	role.Accounts{JetStream: fmt.Sprintf("{ max_file: %d }", n.MaxFileStore*int64(len(n.All))), Custom: true}.Write(&conf, func(string) {})
+	role.Accounts{JetStream: fmt.Sprintf("{ max_file: %d }", account*int64(len(n.All))), Custom: true}.Write(&conf, func(string) {})
 	o := &server.Options{}
 	if err := o.ProcessConfigString(conf.String() + "}\n"); err != nil {
 		return nil, fmt.Errorf("configure NATS: %w", err)

@@ -27,10 +27,12 @@ type hello struct {
 	Restored    string   `json:"restored,omitzero"` // ID of the backup that its data began with
 	Backup      string   `json:"backup,omitzero"`   // ID of the backup that it was told to restore
 	Restoring   bool     `json:"restoring,omitzero"`
+
+	MaxFileStore int64 `json:"max_file_store,omitzero"`
 }
 
 func (n *Node) hello(context.Context, string, struct{}) (hello, error) {
-	h := hello{Nodes: n.addresses(), Restoring: n.restoring.Load()}
+	h := hello{Nodes: n.addresses(), Restoring: n.restoring.Load(), MaxFileStore: n.MaxFileStore}
 	n.auth.read(func(d *users.Directory) { h.Initialized, h.Restored = d.Initialized, d.Restored })
 	if n.Restore != nil {
 		h.Backup = n.Restore.ID
@@ -98,6 +100,7 @@ func (n *Node) Join(ctx context.Context) error {
 	if n.Restore != nil && n.Restore.ID != n.store.manifest.Restored {
 		return cli.Exit(cli.Usage, errors.New("the cluster already has data, so nothing was restored; omit --restore to join it, or empty every node's store"))
 	}
+	n.fitStreams(ctx)
 	if err := n.serveUsers(); err != nil {
 		return fmt.Errorf("serve the users: %w", err)
 	}
@@ -140,6 +143,9 @@ func (n *Node) trySetup(ctx context.Context) error {
 		return err
 	} else if founder != n.Self {
 		return fmt.Errorf("node %s %w", n.All[founder].name(), errSettingUp)
+	}
+	if err := n.checkBackupFits(hellos); err != nil {
+		return err
 	}
 	createCtx, cancel := context.WithTimeout(ctx, 2*logTimeout)
 	defer cancel()
@@ -189,12 +195,12 @@ func (n *Node) restore(ctx context.Context) error {
 		return nil // another node was faster, and its streams must not be deleted
 	}
 	n.Log.Info("restoring", "backup_time", n.Restore.Time)
-	err := n.Restore.Restore(ctx, n.insideConn, len(n.All), n.Streams, n.Log)
+	err := n.Restore.Restore(ctx, n.insideConn, len(n.All), n.MaxFileStore, n.Streams, n.Log)
 	if err == nil {
 		err = n.AfterRestore(ctx, n)
 	}
 	if err != nil {
-		return cli.Exit(cli.Fault, fmt.Errorf("%w; check the disks and --max-file-store, and run the same command again", err))
+		return cli.Exit(cli.Fault, fmt.Errorf("%w; check the disks, and run the same command again", err))
 	}
 	if n.DropUsers {
 		return nil

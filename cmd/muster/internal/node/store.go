@@ -36,6 +36,8 @@ type manifest struct {
 	Restored string   `json:"restored,omitzero"` // ID of the backup that the cluster began with
 	// FormerHosts are a single node's earlier values of --host, which its users may still have.
 	FormerHosts []string `json:"former_hosts,omitempty"`
+	// MaxFileStore is the flag of the last start, or 0 if an older release made it.
+	MaxFileStore int64 `json:"max_file_store,omitzero"`
 
 	// Initialized is false until the node has joined a cluster that is set up. Until then the store
 	// holds nothing of value, and a start with corrected flags empties it.
@@ -123,6 +125,10 @@ func (s *store) inspect(c Config) (secret pki.Secret, isStale bool, err error) {
 		if b := c.Restore; b != nil && b.Pin != "" && b.Pin != s.ca.Pin() && !c.DropUsers {
 			return secret, false, errors.New("the backup is of a cluster with another secret. Pass that secret with --secret-file; a node keeps it in the file secret in its store. " +
 				"If it is lost, add --drop-users, and enrol every user again")
+		} else if b != nil {
+			if err := b.Sizes().Check(c.MaxFileStore); err != nil {
+				return secret, false, fmt.Errorf("the backup %w", err)
+			}
 		}
 		return secret, old.Nodes != nil && old.conflict(s.manifest) != nil, nil
 	}
