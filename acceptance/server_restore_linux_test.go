@@ -3,7 +3,11 @@
 package acceptance
 
 import (
+	"compress/gzip"
 	"context"
+	"errors"
+	"fmt"
+	"io"
 	"os"
 	"strings"
 	"syscall"
@@ -184,11 +188,34 @@ func TestServerRestore_Interrupted(t *testing.T) {
 
 	second := newServerCluster(t, 1, 0)
 	second.hosts, second.secret = c.hosts, c.store(0)+"/secret"
-	// The events stream, which comes last, does not fit.
-	second.refused(6, "--max-file-store", second.nodeArgs(0, "--restore", c.path("backup"), "--max-file-store", "100MB")...)
+	// NATS rejects the events stream, which comes last.
+	whole := filesUnder(t, c.dir)[c.path("backup")]
+	broken := c.writeFile("broken", editBackup(t, whole, fmt.Sprintf(`"discard":"old","max_age":%d`, 30*24*time.Hour), `"max_age":1`))
+	second.refused(6, "restore stream "+wire.StreamEvents, second.nodeArgs(0, "--restore", broken)...)
 	second.refused(2, "a restore was interrupted", second.nodeArgs(0)...)
-	second.start(0, "--restore", c.path("backup")).waitReady()
+	second.nodes[0] = second.launchWith(strings.NewReader(whole), nil, second.nodeArgs(0, "--restore", "-")...)
+	second.waitReady()
 	if view := second.asAdmin("declare", "view", "h1"); !strings.Contains(view, `"db"`) {
 		t.Errorf("the declaration: %s", view)
 	}
+}
+
+// editBackup replaces text in a backup.
+func editBackup(t *testing.T, backup, old, replacement string) string {
+	t.Helper()
+	r, err := gzip.NewReader(strings.NewReader(backup))
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := io.ReadAll(r)
+	if err != nil || !strings.Contains(string(text), old) {
+		t.Fatalf("the backup lacks %s: %v", old, err)
+	}
+	var edited strings.Builder
+	w := gzip.NewWriter(&edited)
+	_, err = io.WriteString(w, strings.ReplaceAll(string(text), old, replacement))
+	if err := errors.Join(err, w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return edited.String()
 }

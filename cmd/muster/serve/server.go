@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"syscall"
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/functions"
-	"muster/cmd/muster/internal/backup"
 	"muster/cmd/muster/internal/node"
 	"muster/cmd/muster/internal/pki"
 	"muster/functions/resolve/zone"
@@ -39,7 +37,7 @@ type serverRun struct {
 	SecretFile string        `placeholder:"FILE" help:"The cluster's secret, from muster server keygen. The first start copies it to the store. A single node generates its own."`
 	Listen     listenAddress `placeholder:"HOST[:PORT]" help:"Address on which NATS listens, such as 0.0.0.0 (default: --host). Without a port, it is the port of --host."`
 
-	Restore   string `placeholder:"FILE" help:"Begin with a backup from muster backup. Every node's store must be empty; one node needs the file."`
+	Restore   string `placeholder:"FILE" help:"Begin with a backup from muster backup, or with standard input for -. Every node's store must be empty; one node needs the file."`
 	DropUsers bool   `help:"With --restore, discard the backup's users, so that all must enrol again. Use it if the secret is lost or has leaked."`
 
 	MaxFileStore byteSize    `default:"10GB" placeholder:"SIZE" help:"Disk space that the streams may use (default ${default})."`
@@ -73,15 +71,15 @@ func (c serverRun) Run(ctx context.Context, std cli.Streams) (err error) {
 	}
 	systemd := newNotifier(log)
 	config.OnSetup = systemd.settingUp
+	closeBackup := func() error { return nil }
 	if c.Restore != "" {
-		file, err := os.Open(c.Restore)
-		if err == nil {
-			defer file.Close() //nolint:errcheck // the file is only read
-			config.Restore, err = backup.Open(file)
-		}
-		if err != nil {
+		var file io.Closer
+		if config.Restore, file, err = openBackup(ctx, c.Restore, std.In, c.Store); ctx.Err() != nil {
+			return nil
+		} else if err != nil {
 			return cli.Exit(cli.Usage, fmt.Errorf("--restore %s: %w; nothing was changed", c.Restore, err))
 		}
+		closeBackup = file.Close
 	}
 	dns, err := c.listenDNS()
 	if err != nil {
@@ -99,7 +97,9 @@ func (c serverRun) Run(ctx context.Context, std cli.Streams) (err error) {
 		return err
 	}
 	defer n.Stop()
-	switch err := n.Join(ctx); {
+	err = n.Join(ctx)
+	_ = closeBackup() // frees the disk space of a pipe's copy
+	switch {
 	case ctx.Err() != nil:
 		log.Info("stopped during startup")
 		return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 
@@ -20,7 +21,7 @@ import (
 // Backup is the command `muster backup`.
 type Backup struct {
 	connection.Flags
-	File string `arg:"" help:"File to write. An older backup of that name is replaced once the new one is complete."`
+	File string `arg:"" help:"File to write, or - for standard output. An older backup of that name is replaced once the new one is complete."`
 }
 
 // Help is printed by muster backup --help.
@@ -30,8 +31,22 @@ func (Backup) Help() string {
 Protect the file like a password, because network configs may contain BGP keys. It does not contain the cluster's secret, so keep a copy of that too.`
 }
 
-// Run writes the backup to a temporary file, and renames that file when it is complete.
+// Run writes the backup, and then describes it.
 func (c Backup) Run(ctx context.Context, std cli.Streams) error {
+	if c.File != "-" {
+		return c.writeFile(ctx, std.Out)
+	} else if cli.Terminal(std.Out) != nil {
+		return cli.Exit(cli.Usage, errors.New("standard output is a terminal; pipe the backup into a command, or name a file"))
+	}
+	description, err := c.write(ctx, std.Out, "the backup is incomplete")
+	if err == nil {
+		fmt.Fprint(std.Err, "wrote the backup: ", description)
+	}
+	return err
+}
+
+// writeFile writes the backup to a temporary file, and renames that file when it is complete.
+func (c Backup) writeFile(ctx context.Context, report io.Writer) error {
 	if err := c.checkReplaceable(); err != nil {
 		return cli.Exit(cli.Usage, err)
 	}
@@ -42,25 +57,9 @@ func (c Backup) Run(ctx context.Context, std cli.Streams) error {
 	defer os.Remove(out.Name()) //nolint:errcheck // the file is gone after the rename
 	defer out.Close()           //nolint:errcheck // Sync reports write errors
 
-	var directory users.Page
-	err = asAdmin(ctx, c.Flags, "back up", func(ctx context.Context, nc *nats.Conn) (err error) {
-		directory, err = users.List(ctx, nc, requestTimeout)
-		return err
-	})
-	if err != nil && !errors.Is(err, users.ErrUnmanaged) {
-		return err
-	}
-	ctx, cancelOnDenial := connection.Refusable(ctx)
-	nc, err := c.Dial(nats.Name("muster backup"), cancelOnDenial, flow.Metered)
+	description, err := c.write(ctx, out, "no backup was written")
 	if err != nil {
-		return connection.DialFailed(err)
-	}
-	defer nc.Close()
-	summary, err := backup.Write(ctx, out, nc, directory)
-	if errors.Is(context.Cause(ctx), context.Canceled) {
-		return cli.Exit(cli.Interrupted, errors.New("interrupted; no backup was written"))
-	} else if err != nil {
-		return connection.Failed(ctx, "no backup was written", err)
+		return err
 	}
 	if err = out.Sync(); err == nil {
 		err = os.Rename(out.Name(), c.File)
@@ -68,11 +67,37 @@ func (c Backup) Run(ctx context.Context, std cli.Streams) error {
 	if err = errors.Join(err, disk.Sync(filepath.Dir(c.File))); err != nil {
 		return fmt.Errorf("write %s: %w", c.File, err)
 	}
-	fmt.Fprintf(std.Out, "wrote %s: %d streams, %d messages, %d users\n", c.File, summary.Streams, summary.Messages, summary.Users)
-	if directory.Pin != "" {
-		fmt.Fprintln(std.Out, "a restore also needs the cluster's secret: the file secret in a node's store")
-	}
+	fmt.Fprintf(report, "wrote %s: %s", c.File, description)
 	return nil
+}
+
+// write writes the backup to out. failure tells the user what an error leaves behind.
+func (c Backup) write(ctx context.Context, out io.Writer, failure string) (description string, err error) {
+	var directory users.Page
+	err = asAdmin(ctx, c.Flags, "back up", func(ctx context.Context, nc *nats.Conn) (err error) {
+		directory, err = users.List(ctx, nc, requestTimeout)
+		return err
+	})
+	if err != nil && !errors.Is(err, users.ErrUnmanaged) {
+		return "", err
+	}
+	ctx, cancelOnDenial := connection.Refusable(ctx)
+	nc, err := c.Dial(nats.Name("muster backup"), cancelOnDenial, flow.Metered)
+	if err != nil {
+		return "", connection.DialFailed(err)
+	}
+	defer nc.Close()
+	summary, err := backup.Write(ctx, out, nc, directory)
+	if errors.Is(context.Cause(ctx), context.Canceled) {
+		return "", cli.Exit(cli.Interrupted, errors.New("interrupted; "+failure))
+	} else if err != nil {
+		return "", connection.Failed(ctx, failure, err)
+	}
+	description = fmt.Sprintf("%d streams, %d messages, %d users\n", summary.Streams, summary.Messages, summary.Users)
+	if directory.Pin != "" {
+		description += "a restore also needs the cluster's secret: the file secret in a node's store\n"
+	}
+	return description, nil
 }
 
 // checkReplaceable keeps a mistyped name from destroying another file.
@@ -89,5 +114,5 @@ func (c Backup) checkReplaceable() error {
 			}
 		}
 	}
-	return fmt.Errorf("%s exists and is not a backup; choose another name", c.File)
+	return fmt.Errorf("%s exists and is not a backup; choose another name, or - to write to a pipe", c.File)
 }
