@@ -28,6 +28,8 @@ type Raw []byte
 // FileBegin is the request body of file.begin.<sha256>.
 type FileBegin struct {
 	Size int64 `json:"size"`
+	// Name labels the file in file.list. It has at most 255 bytes. Older replicas reject it.
+	Name string `json:"name,omitzero"`
 }
 
 // FileStatus describes a stored file. It is the reply to file.begin, file.put and file.status.
@@ -37,8 +39,13 @@ type FileStatus struct {
 	// Received is the number of bytes uploaded. The next chunk has the index Received / FileChunk.
 	Received int64 `json:"received"`
 	Complete bool  `json:"complete"` // all bytes are stored, and they have this digest
-	// UnusedSince is when Muster found that no config refers to the file. It deletes the file a day later.
+	// UnusedSince is when Muster found that no config refers to the file. It deletes the file a day later,
+	// or when an upload needs the space.
 	UnusedSince time.Time `json:"unused_since,omitzero"`
+	// Name is from [FileBegin], or else the file's path in a config that has used it.
+	Name string `json:"name,omitzero"`
+	// UsedBy names some of the apps, agents and rollouts that keep the file. Only file.list sets it.
+	UsedBy string `json:"used_by,omitzero"`
 }
 
 // Files is the reply to file.list: one page of files.

@@ -1,12 +1,14 @@
 package file
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
 	"time"
 
 	"muster/functions/internal/references"
+	"muster/internal/parallel"
 	"muster/runtime"
 	"muster/runtime/store"
 	"muster/wire"
@@ -42,7 +44,7 @@ func (f *function) update(ctx context.Context, digest string, modify func(*recor
 		if file.exists() {
 			modify(file)
 		}
-		return file.Discarded != before.Discarded || !file.UnusedSince.Equal(before.UnusedSince), nil
+		return !file.equal(&before), nil
 	})
 	if err == nil && result.Doc.Discarded {
 		err = f.finishDiscard(ctx, digest, result.Doc.Upload)
@@ -67,34 +69,98 @@ func (f *function) deleteChunks(ctx context.Context, upload string) error {
 	return nil
 }
 
+// snapshot is a file's record at one revision.
+type snapshot struct {
+	*record
+	digest   string
+	revision uint64
+}
+
+// updateAt is like update, but does nothing if the record has changed since the snapshot.
+func (f *function) updateAt(ctx context.Context, s snapshot, modify func(*record)) (snapshot, error) {
+	modified := *s.record
+	if modify(&modified); modified.equal(s.record) && !s.Discarded {
+		return s, nil
+	}
+	result, err := f.records.Update(ctx, s.digest, store.Origin{}, func(file *record, revision uint64) (bool, error) {
+		if revision != s.revision || !file.exists() {
+			return false, nil
+		}
+		*file = modified
+		return true, nil
+	})
+	if err == nil && result.Doc.Discarded {
+		err = f.finishDiscard(ctx, s.digest, result.Doc.Upload)
+	}
+	if err != nil {
+		return s, err
+	}
+	return snapshot{result.Doc, s.digest, result.Revision}, nil
+}
+
 // collect deletes the files that have been unused for a day.
 func (f *function) collect(ctx context.Context) error {
+	_, _, err := f.review(ctx)
+	return err
+}
+
+// review records which files are in use, and deletes those that have been unused for a day. It reads
+// the files before their holders, so it misses no use that an upload has announced. The result omits
+// the files that have changed meanwhile, and skips unreadable ones.
+func (f *function) review(ctx context.Context) (files []snapshot, used references.InUse, err error) {
 	digests, err := f.digests(ctx)
 	if err != nil || len(digests) == 0 {
-		return err
+		return nil, nil, err
+	}
+	all, err := parallel.Map(ctx, digests, func(ctx context.Context, digest string) (snapshot, error) {
+		stored, err := f.records.View(ctx, digest)
+		if err != nil && wire.AsError(err).Code == wire.CorruptRecord {
+			f.log.Warn("cannot collect a file", "sha256", digest, "cause", err)
+			return snapshot{record: &record{}}, nil
+		}
+		return snapshot{stored.Doc, digest, stored.Revision}, err
+	})
+	if err != nil {
+		return nil, nil, err
 	}
 	now := f.bucket.Now()
-	used, err := f.holders.ScanForCollection(ctx)
-	if err != nil {
-		return err
+	if used, err = f.holders.ScanForCollection(ctx); err != nil {
+		return nil, nil, err
 	}
-	for _, digest := range digests {
-		result, updateErr := f.update(ctx, digest, func(file *record) {
-			file.UnusedSince, file.Discarded = references.Age(file.UnusedSince, used.Holder(digest) != "", now)
-		})
-		if err = errors.Join(err, updateErr); updateErr == nil && result.Doc.Discarded {
-			f.log.Info("unused file deleted", "sha256", digest, "size", result.Doc.Size)
+	for _, before := range all {
+		if before.Upload == "" {
+			continue
+		}
+		want := *before.record
+		if want.exists() {
+			want.noteUse(used, before.digest, now)
+		}
+		after, updateErr := f.updateAt(ctx, before, func(file *record) { *file = want })
+		if err = errors.Join(err, updateErr); updateErr != nil || !after.equal(&want) {
+			continue
+		}
+		if files = append(files, after); after.Discarded {
+			f.log.Info("unused file deleted", "sha256", after.digest, "size", after.Size)
 		}
 	}
-	return err
+	return files, used, err
+}
+
+// noteUse updates the record of a file that exists with the result of a scan.
+func (r *record) noteUse(used references.InUse, digest string, now time.Time) {
+	r.UnusedSince, r.Discarded = references.Age(r.UnusedSince, used.Holder(digest) != "", now)
+	if use := used[digest]; use != nil {
+		r.Used, r.Name = r.Complete, cmp.Or(r.Name, use.Path)
+	}
 }
 
 // restartRetention keeps every restored file for another day, because the hives may run versions that
 // the backup's records do not refer to.
 func (f *function) restartRetention(ctx context.Context, _ string) error {
 	digests, err := f.digests(ctx)
+	until := f.bucket.Now().Add(references.Retention).UTC()
 	for _, digest := range digests {
-		if _, err := f.update(ctx, digest, func(file *record) { file.UnusedSince = time.Time{} }); err != nil && wire.AsError(err).Code != wire.CorruptRecord {
+		if _, err := f.update(ctx, digest, func(file *record) { file.UnusedSince, file.KeptUntil = time.Time{}, until }); err != nil && wire.AsError(err).Code != wire.CorruptRecord {
 			return err
 		}
 	}

@@ -9,10 +9,12 @@
 //
 //   - A file is complete only if its stored chunks have its digest.
 //   - A hive gets only the files that its declaration names.
-//   - A file is collected only after no record has referred to it for a day.
+//   - A file is collected only after no record has referred to it for a day, or when an upload needs
+//     its space. It is never deleted while a record refers to it, except with force.
 package file
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -70,7 +72,8 @@ func New(deps Deps) runtime.Function {
 		AfterRestore: f.restartRetention,
 		Ops: []runtime.Op{
 			runtime.NewOp[wire.Page, wire.Files](runtime.Op{
-				Name: "list", Description: "lists the stored files, in pages", Codes: []wire.Code{wire.CorruptRecord}, Command: spec.Command{Lists: "sha256"},
+				Name: "list", Description: "lists the stored files with their names and users, in pages", Codes: []wire.Code{wire.CorruptRecord},
+				Command: spec.Command{Lists: "sha256", Timeout: 30 * time.Second},
 			}, f.list),
 			runtime.NewOp[struct{}, wire.FileStatus](runtime.Op{
 				Name: "status", Description: "shows a file's size, and how much of it is stored", IDs: file,
@@ -89,7 +92,7 @@ func New(deps Deps) runtime.Function {
 				Codes: []wire.Code{wire.InUse, wire.CorruptRecord, wire.Contended},
 				Command: spec.Command{
 					Examples: []string{"SHA256"}, Timeout: 30 * time.Second,
-					Help: map[string]string{"force": "Remove the file even if it is in use, in order to upload it again."},
+					Help: map[string]string{"force": "Remove the file even if it is in use: to upload it again, or to give up a rollback to it."},
 				},
 			}, f.remove),
 			runtime.NewOp[struct{}, wire.Raw](runtime.Op{
@@ -164,7 +167,22 @@ func (f *function) list(ctx context.Context, r *runtime.Request[wire.Page]) (any
 		return stored.Doc.status(digest), nil
 	})
 	page.Files = slices.DeleteFunc(page.Files, func(s wire.FileStatus) bool { return s.SHA256 == "" })
-	return page, err
+	if err != nil || len(page.Files) == 0 {
+		return page, err
+	}
+	used, err := f.holders.ScanForCollection(ctx)
+	for i := range page.Files {
+		s := &page.Files[i]
+		if err != nil { // the list must still work, and must not call a file unused
+			s.UsedBy = "unknown: " + wire.AsError(err).Message
+		} else if s.UsedBy = used.Users(s.SHA256); s.UsedBy != "" {
+			s.UnusedSince = time.Time{}
+		}
+		if use := used[s.SHA256]; use != nil {
+			s.Name = cmp.Or(s.Name, use.Path)
+		}
+	}
+	return page, nil
 }
 
 // fetch relies on NATS permissions: only a hive may publish to the subject with its name.

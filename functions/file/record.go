@@ -1,6 +1,7 @@
 package file
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding"
 	"encoding/hex"
@@ -25,6 +26,10 @@ type record struct {
 	// Discarded means that the chunks are being deleted, and then the record.
 	Discarded   bool      `json:"discarded,omitzero"`
 	UnusedSince time.Time `json:"unused_since,omitzero"`
+	// Used means that a config has referred to the complete file since a client last began to upload it.
+	Used      bool      `json:"used,omitzero"`
+	KeptUntil time.Time `json:"kept_until,omitzero"` // after a restore, no upload evicts the file until then
+	Name      string    `json:"name,omitzero"`
 }
 
 var codec = store.Codec[*record]{
@@ -48,8 +53,10 @@ func chunkKey(upload, index string) string { return "_chunk." + upload + "." + i
 
 func (r *record) exists() bool { return r.Upload != "" && !r.Discarded }
 
+func (r *record) equal(other *record) bool { return bytes.Equal(codec.Encode(r), codec.Encode(other)) }
+
 func (r *record) status(digest string) wire.FileStatus {
-	return wire.FileStatus{SHA256: digest, Size: r.Size, Received: r.Received, Complete: r.Complete, UnusedSince: r.UnusedSince}
+	return wire.FileStatus{SHA256: digest, Size: r.Size, Received: r.Received, Complete: r.Complete, UnusedSince: r.UnusedSince, Name: r.Name}
 }
 
 // withChunk returns the record after the next chunk. After the last one, the file is complete or, if

@@ -16,12 +16,9 @@ import (
 // idempotent and reply with the progress, so a client can resume after any failure.
 
 const (
-	// Files may use storagePercent of the storage, so that records and events always have space.
-	storagePercent = 40
-	// defaultCapacity applies if NATS does not reveal its storage limit.
-	defaultCapacity = 10 << 30
 	// An upload checks the limit again after this many chunks, because others may run beside it.
 	spaceCheckEvery = 32
+	maxName         = 255 // bytes
 )
 
 func (f *function) begin(ctx context.Context, r *runtime.Request[wire.FileBegin]) (any, error) {
@@ -33,11 +30,23 @@ func (f *function) begin(ctx context.Context, r *runtime.Request[wire.FileBegin]
 		return nil, wire.Invalid("size", "size must not be negative")
 	} else if size > wire.FileMax {
 		return nil, store.TooLarge("the file", int(size), wire.FileMax)
+	} else if len(r.Body.Name) > maxName {
+		return nil, wire.Invalid("name", "name must have at most %d bytes", maxName)
+	}
+	stored, err := f.records.View(ctx, digest)
+	if err == nil && !stored.Doc.exists() && size > 0 {
+		err = f.makeRoom(ctx, size, true)
+	}
+	if err != nil {
+		return nil, err
 	}
 	result, err := f.records.UpdateAlone(ctx, digest, store.Origin{}, func(file *record, _ store.Position) (v store.Verdict, err error) {
 		switch {
 		case file.exists() && file.Size == size:
-			v.Changed, file.UnusedSince = !file.UnusedSince.IsZero(), time.Time{} // a config is about to refer to it
+			before := *file
+			file.UnusedSince, file.Used = time.Time{}, false // a config is about to refer to it
+			file.Name = cmp.Or(file.Name, r.Body.Name)
+			v.Changed = !file.equal(&before)
 			return v, nil
 		case file.Complete && !file.Discarded:
 			return v, wire.Invalid("size", "the file with this digest has %d bytes", file.Size)
@@ -48,11 +57,11 @@ func (f *function) begin(ctx context.Context, r *runtime.Request[wire.FileBegin]
 		case file.exists(): // begun with a wrong size
 			return v, wire.Invalid("size", "an upload with this digest and %d bytes is incomplete; remove it with muster file remove %s", file.Size, digest)
 		}
-		next := record{Upload: rand.Text(), Size: size}
-		if size > 0 {
-			err = f.checkSpace(ctx, size)
-		} else if next, err = next.withChunk(nil, digest); next.Discarded {
-			err = digestMismatch()
+		next := record{Upload: rand.Text(), Size: size, Name: r.Body.Name}
+		if size == 0 {
+			if next, err = next.withChunk(nil, digest); next.Discarded {
+				err = digestMismatch()
+			}
 		}
 		*file = next
 		return store.Verdict{Changed: true}, err
@@ -84,7 +93,7 @@ func (f *function) put(ctx context.Context, r *runtime.Request[wire.Raw]) (any, 
 	case int64(len(r.Body)) != min(file.Size-offset, wire.FileChunk):
 		return nil, wire.Invalid("chunk", "chunk %d must have %d bytes, not %d", index, min(file.Size-offset, wire.FileChunk), len(r.Body))
 	case index%spaceCheckEvery == spaceCheckEvery-1:
-		if err := f.checkSpace(ctx, file.Size-offset); err != nil {
+		if err := f.makeRoom(ctx, file.Size-offset, false); err != nil {
 			return nil, err
 		}
 	}
@@ -132,23 +141,4 @@ func (f *function) storeChunk(ctx context.Context, key string, chunk []byte) ([]
 		return nil, wire.Errorf(wire.DeadlineExceeded, "JetStream did not confirm the chunk; send it again").With("outcome", wire.Unknown).Because(err)
 	}
 	return chunk, err
-}
-
-// checkSpace fails if storing size more bytes would exceed the limit for all files.
-func (f *function) checkSpace(ctx context.Context, size int64) error {
-	capacity, err := f.bucket.Capacity(ctx)
-	if err != nil {
-		return err
-	}
-	extent, err := f.bucket.Extent(ctx, false)
-	if err != nil {
-		return err
-	}
-	used, limit := int64(extent.Bytes), cmp.Or(capacity, defaultCapacity)/100*storagePercent //nolint:gosec // no stream has 2^63 bytes
-	if used+size <= limit {
-		return nil
-	}
-	return wire.Errorf(wire.TooLarge, "files use %d MiB, and %d MiB more would exceed their limit of %d MiB, which is %d%% of the storage; "+
-		"raise --max-file-store, or remove unused files: muster file list", used>>20, size>>20, limit>>20, storagePercent).
-		With("size", used+size).With("limit", limit)
 }

@@ -62,7 +62,9 @@ func New(deps Deps) runtime.Function {
 		Keys:    []runtime.Key{{Bucket: wire.BucketSecrets, Key: valueKey("*", "*"), Writes: true}},
 		Tasks:   []func(context.Context){references.Collector(deps.Log, f.collect)},
 		AfterRestore: func(ctx context.Context, _ string) error { // keeps every version for another day
-			return f.age(ctx, func() (references.InUse, error) { return references.InUse{references.Everything: "a restore"}, nil })
+			return f.age(ctx, func() (references.InUse, error) {
+				return references.InUse{references.Everything: {Holder: "a restore"}}, nil
+			})
 		},
 		Ops: []runtime.Op{
 			runtime.NewOp[wire.SecretQuery, wire.Secrets](runtime.Op{

@@ -5,9 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -26,32 +24,6 @@ type Holders struct{ Apps, Rollouts, Declarations, Reports store.Log }
 // HolderUses returns what a function must declare in order to use [Holders].
 func HolderUses() []spec.Use {
 	return []spec.Use{{Bucket: spec.Apps, Index: true}, {Bucket: spec.Rollouts, Index: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true}}
-}
-
-// Everything stands for all keys in a rollout's list of replaced references, if that list would be
-// too long.
-const Everything = "*"
-
-// InUse maps the key of each file and secret version in use to a description of one of its holders.
-type InUse map[string]string
-
-// Holder returns what keeps key in use, or "".
-func (u InUse) Holder(key string) string { return cmp.Or(u[key], u[Everything]) }
-
-// SecretHolder returns what keeps any version of a secret in use, or "".
-func (u InUse) SecretHolder(name string) string {
-	for _, key := range slices.Sorted(maps.Keys(u)) {
-		if strings.HasPrefix(key, SecretKey(name, "")) {
-			return u[key]
-		}
-	}
-	return u[Everything]
-}
-
-func (u InUse) add(keys []string, holder string) {
-	for _, key := range keys {
-		u[key] = cmp.Or(u[key], holder)
-	}
 }
 
 // Scan reads every app, rollout and declaration. It fails if any of them is unreadable, because that
@@ -92,6 +64,7 @@ type appRecord struct {
 }
 
 type appVersion struct {
+	Number   int         `json:"version"`
 	Config   wire.Config `json:"config"`
 	Failure  string      `json:"failure"`   // of a candidate
 	RollBack bool        `json:"roll_back"` // of a candidate
@@ -100,8 +73,12 @@ type appVersion struct {
 func (u InUse) addApp(r wire.Revision) error {
 	var app appRecord
 	err := json.Unmarshal(r.Value, &app)
-	for _, v := range append(app.Earlier, app.Candidate, app.Good, app.Previous) {
-		u.add(Keys(v.Config), "a version of app "+r.Key)
+	for i, v := range append(app.Earlier, app.Candidate, app.Good, app.Previous) {
+		h := holder{name: fmt.Sprintf("app %s v%d", r.Key, v.Number), description: appHolder(r.Key)}
+		if i < len(app.Earlier) {
+			h.app, h.version = r.Key, v.Number
+		}
+		u.addConfig(v.Config, h)
 	}
 	return err
 }
@@ -125,12 +102,13 @@ func (u InUse) addRollout(r wire.Revision) error {
 	if !slices.Contains(wire.RolloutStages(), state) {
 		return fmt.Errorf("unknown state %.40q", state)
 	}
+	name := "rollout " + r.Key
 	if state != wire.RolloutReturned {
-		u.add(rollout.Replaced, "rollout "+r.Key+", which can still be rolled back")
+		u.add(rollout.Replaced, holder{name: name, description: name + ", which can still be rolled back"})
 	}
 	for _, a := range rollout.Plan.Agents {
 		if state != wire.RolloutReturned && state != wire.RolloutDone {
-			u.add(Keys(a.Config), "rollout "+r.Key)
+			u.addConfig(a.Config, holder{name: name, description: name})
 		}
 	}
 	return nil
@@ -152,7 +130,7 @@ func (u InUse) addDeclaration(r wire.Revision) error {
 	agents, err := agentsOf(r)
 	for name, a := range agents {
 		if a.State != wire.Destroyed && agentconfig.MayRefer(a.Config) {
-			u.add(Keys(a.Config), fmt.Sprintf("agent %s of hive %s, until it is destroyed or gets another config", name, r.Key))
+			u.addAgent(r.Key, name, a.Config, "until it is destroyed or gets another config")
 		}
 	}
 	return err

@@ -2,7 +2,6 @@ package references
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/go-json-experiment/json"
 
@@ -69,7 +68,7 @@ func (c reportedConfigs) find(r wire.Revision, used InUse) (done bool) {
 	agents, _ := agentsOf(r) // an unreadable revision was not applied
 	for name, a := range agents {
 		if hash, ok := c[name]; ok && a.Config.Hash() == hash {
-			used.add(Keys(a.Config), fmt.Sprintf("agent %s of hive %s, which still runs it", name, r.Key))
+			used.addAgent(r.Key, name, a.Config, "which still runs it")
 			delete(c, name)
 		}
 	}

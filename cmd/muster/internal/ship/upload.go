@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"muster/cmd/muster/cli"
@@ -106,7 +107,7 @@ func upload(ctx context.Context, request Request, file File, display *progress.P
 	for begun := false; !u.stored.Complete; {
 		received := u.stored.Received
 		if !begun { // after a failure too, because the chunk may have arrived
-			err = request(ctx, wire.Subject(wire.File, "begin", file.SHA256), wire.FileBegin{Size: file.Size}, &u.stored)
+			err = u.begin(ctx)
 		} else {
 			err = u.sendChunk(ctx)
 		}
@@ -135,6 +136,16 @@ type uploader struct {
 	progressAt   time.Time
 	inParts      bool
 	partsRefused bool // by an older replica
+}
+
+// begin starts or resumes the upload. It leaves out the file's name if an older replica rejects that.
+func (u *uploader) begin(ctx context.Context) error {
+	subject, name := wire.Subject(wire.File, "begin", u.file.SHA256), strings.ToValidUTF8(filepath.Base(u.file.Path), "?")
+	err := u.request(ctx, subject, wire.FileBegin{Size: u.file.Size, Name: name}, &u.stored)
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.InvalidRequest {
+		return u.request(ctx, subject, wire.FileBegin{Size: u.file.Size}, &u.stored)
+	}
+	return err
 }
 
 // sendChunk sends the next chunk. It may also return nil after it has only changed the method.
