@@ -64,10 +64,16 @@ func (r release) tar(f files) []byte {
 	return b.Bytes()
 }
 
-func gzipped(content []byte) []byte {
+func gzipped(content []byte) []byte { return gzippedAt(gzip.DefaultCompression, content) }
+
+// gzippedDoc compresses a man page or changelog as Debian's policy requires.
+func gzippedDoc(content []byte) []byte { return gzippedAt(gzip.BestCompression, content) }
+
+func gzippedAt(level int, content []byte) []byte {
 	var b bytes.Buffer
-	w := gzip.NewWriter(&b)
-	_, err := w.Write(content)
+	w, err := gzip.NewWriterLevel(&b, level)
+	must(err)
+	_, err = w.Write(content)
 	must(err)
 	must(w.Close())
 	return b.Bytes()

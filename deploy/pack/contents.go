@@ -40,7 +40,7 @@ func commonFiles(nativeBinary string) (files, error) {
 		}
 		all[name] = []byte(text)
 	}
-	all[manPagePath] = gzipped(all[manPagePath])
+	all[manPagePath] = gzippedDoc(all[manPagePath])
 	// Package only files tracked by git, because these directories may also contain private keys.
 	tracked, err := runCommand(nil, "git", "ls-files", ":(glob)*.md", "LICENSE", "docs", "deploy", ":!*.go", ":!*/testdata/*", ":!*_test.yml")
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 func main() {
 	out := flag.String("out", "dist", "output directory")
 	archs := flag.String("arch", "amd64,arm64", "comma-separated architectures")
-	maintainer := flag.String("maintainer", "Muster <root@localhost>", "Maintainer field of the deb packages")
+	maintainer := flag.String("maintainer", defaultMaintainer, "Maintainer field of the deb packages")
 	flag.Parse()
 	if err := pack(*out, strings.Split(*archs, ","), *maintainer); err != nil {
 		fmt.Fprintln(os.Stderr, "pack:", err)

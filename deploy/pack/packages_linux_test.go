@@ -48,7 +48,7 @@ func clone(t *testing.T) string {
 func TestPackages(t *testing.T) {
 	dist := t.TempDir()
 	t.Chdir(clone(t))
-	if err := pack(dist, strings.Split(*archs, ","), "Test <test@localhost>"); err != nil {
+	if err := pack(dist, strings.Split(*archs, ","), defaultMaintainer); err != nil {
 		t.Fatal(err)
 	}
 	sh(t, dist, "sha256sum -c SHA256SUMS")
@@ -63,6 +63,7 @@ func TestPackages(t *testing.T) {
 			sh(t, dist, `mkdir -p "$1/var/lib/dpkg"; PATH=$PATH:/sbin
 				dpkg --root="$1" --log=/dev/null --force-not-root,script-chrootless,architecture -i muster_2.3.4~rc.1_$2.deb`, root, arch)
 			checkInstalled(t, root, "/usr", arch)
+			checkDebianPolicy(t, root, filepath.Join(dist, "muster_2.3.4~rc.1_"+arch+".deb"))
 		})
 		t.Run("image "+arch, func(t *testing.T) {
 			root := t.TempDir()
@@ -91,6 +92,20 @@ func checkInstalled(t *testing.T, root, prefix, arch string) {
 	if arch == runtime.GOARCH {
 		checkUnitsRun(t, root+prefix+"/lib/systemd/system", root+prefix+"/bin/muster")
 	}
+}
+
+// checkDebianPolicy checks the deb that is installed under root for the errors that lintian would report.
+// It also runs lintian if that is installed; it needs over 100 packages.
+func checkDebianPolicy(t *testing.T, root, deb string) {
+	t.Helper()
+	sh(t, root+"/usr/share", `set -x
+		dpkg-deb -f "$1" Maintainer | grep -v '<root@' | grep -q '@.*\..*>$'
+		grep -q /usr/share/common-licenses/Apache-2.0 doc/muster/copyright
+		test -z "$(grep 'TERMS AND CONDITIONS FOR USE' doc/muster/copyright)"
+		zgrep -q '^muster (2.3.4~rc.1) ' doc/muster/changelog.gz
+		for file in doc/muster/changelog.gz man/man1/muster.1.gz; do test $(od -An -tu1 -j8 -N1 $file) = 2; done # gzip -9
+		grep -q '^muster: statically-linked-binary' lintian/overrides/muster
+		if command -v lintian; then lintian --fail-on error "$1"; fi`, deb)
 }
 
 // checkUnitsRun runs the commands of the server's and the runner's units, as systemd would but with
