@@ -102,7 +102,8 @@ func (f *function) stageAdoptedConfig(ctx context.Context, rack string, a *machi
 			if err == nil && staged.generation != a.Network.Generation { // a concurrent request took the key
 				return stagedConfig{}, cmp.Or(f.deleteConfig(rack, staged), machine.ErrMoved)
 			}
-			return staged, err
+			// The result has no revision, so the config is never deleted: a concurrent request may use it.
+			return stagedConfig{generation: staged.generation}, err
 		case err != nil:
 			return stagedConfig{}, err
 		case rackconfig.Same(stored, a.Network.Config):

@@ -31,6 +31,9 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 			return nil, err
 		}
 		if err := record.Behind(answers); err != nil {
+			if record.Resetting { // an earlier attempt may have erased some sleds
+				err = wire.AsError(err).With("outcome", wire.Unknown)
+			}
 			return nil, adviseAdopt(rack, err)
 		}
 	}

@@ -107,8 +107,7 @@ func (a *Adoption) chooseEpoch(force bool) error {
 	for _, c := range configs {
 		silent := a.silent(c.Baseboards())
 		switch {
-		// Silent members may have committed a higher epoch, and used its secret if they are a threshold.
-		case c.Epoch > newest && len(c.Members)-len(silent) < c.Threshold && len(a.holders(c)) == len(c.Members)-len(silent) && !force:
+		case c.Epoch > newest && !force && a.mayBeInUse(c):
 			return errTooFewToAdopt(c.Epoch, silent)
 		case c.Epoch == newest && recoverable(c):
 			a.config = c
@@ -128,6 +127,18 @@ func (a *Adoption) chooseEpoch(force bool) error {
 		missing = a.silent(a.own.Concerned())
 	}
 	return errTooFewToAdopt(newest, missing)
+}
+
+// mayBeInUse reports whether silent members may have committed c and used its secret, although no
+// sled that replied has committed it. A blank member is no evidence against that, because it may have
+// been reinstalled since. A member that has kept its state without preparing c is.
+func (a *Adoption) mayBeInUse(c *quorum.Configuration) bool {
+	holders := a.holders(c)
+	skipped := slices.ContainsFunc(a.states(), func(s *quorum.RackState) bool {
+		_, member := c.ShareDigest(s.Identity.Baseboard)
+		return member && s.HighestEpoch < c.Epoch
+	})
+	return !skipped && len(holders) < c.Threshold && len(holders)+len(a.silent(c.Baseboards())) >= c.Threshold
 }
 
 func errTooFewToAdopt(epoch uint64, silent []wire.Baseboard) error {
