@@ -30,7 +30,7 @@ func launchNotified(t *testing.T, args ...string) notified {
 	t.Cleanup(func() { socket.Close() })
 	n := notified{newProgram(t, args...), &syncBuffer{}}
 	go func() { _, _ = io.Copy(n.messages, socket) }()
-	n.cmd.Env = append(n.cmd.Env, "NOTIFY_SOCKET="+socket.LocalAddr().String())
+	n.cmd.Env = append(n.cmd.Env, "NOTIFY_SOCKET="+socket.LocalAddr().String(), "INVOCATION_ID=test")
 	n.start()
 	return n
 }
@@ -116,7 +116,10 @@ func TestSystemd_ListensOnThePortOfHost(t *testing.T) {
 // The units do not restart after exit code 2, so no fault that may pass by itself must cause it.
 func TestSystemd_ExitCodes(t *testing.T) {
 	t.Parallel()
-	c := startServerCluster(t, 1)
+	c := newServerCluster(t, 1, nodePorts(t))
+	node := launchNotified(t, c.nodeArgs(0)...)
+	node.waitServing()
+	c.nodes[0] = node.program
 	second := newServerCluster(t, 1, nodePorts(t))
 	for _, listen := range []string{"4222", "127.0.0.1:0", "127.0.0.1:x", "a b"} {
 		c.refused(2, "--listen", second.nodeArgs(0, "--listen", listen)...)

@@ -66,8 +66,9 @@ type commands struct {
 
 func main() {
 	// A Go program that crashes exits with 2, which means a usage error and keeps systemd from
-	// restarting it. This setting ends it with SIGABRT instead.
-	if slices.Contains(daemonCommands, cli.CommandName(os.Args[1:])) {
+	// restarting it. This setting ends it with SIGABRT instead. Only the units disable core
+	// dumps, which would hold secrets, so it applies only under systemd.
+	if os.Getenv("INVOCATION_ID") != "" && slices.Contains(daemonCommands, cli.CommandName(os.Args[1:])) {
 		debug.SetTraceback("crash")
 	}
 	if needsInit(os.Args) { // a daemon that runs as PID 1, as in a container
