@@ -2,6 +2,7 @@ package machine
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -19,7 +20,8 @@ type Adoption struct {
 	Network *wire.RackNetwork
 	// Highest is the highest generation that the record or any member has had.
 	Highest uint64
-	// Disputed means that members have different configs under Network.Generation.
+	// Disputed means that some member runs a different config under Network.Generation, or a trial
+	// that the record cannot confirm. Network then needs a generation above Highest.
 	Disputed bool
 
 	base    *Record               // the snapshot
@@ -36,7 +38,7 @@ type Adoption struct {
 func Adopt(base *Record, ids Fresh, answers []Answer, force bool) (*Adoption, error) {
 	a := &Adoption{base: base, own: base}
 	if base.RackID != ids.RackID {
-		if base.Epoch != 0 { // sleds may be tied to the other ID
+		if base.Epoch != 0 && !base.dissolved(answers) {
 			return nil, wire.Invalid("rack_id", "this name belongs to the rack %s; adopt %s under another name", base.RackID, ids.RackID)
 		}
 		a.own = &Record{Kind: cmp.Or(base.Kind, ByJoin), ID: cmp.Or(base.ID, ids.ID), RackID: ids.RackID}
@@ -55,6 +57,13 @@ func Adopt(base *Record, ids Fresh, answers []Answer, force bool) (*Adoption, er
 		}
 	}
 	return a, nil
+}
+
+// dissolved reports whether so many members have left the rack that the others, silent ones included,
+// cannot recover its secret. Its record can then be replaced.
+func (r *Record) dissolved(answers []Answer) bool {
+	h := r.classifyHolders(answers)
+	return len(r.committedMembers())-len(h.lost) < h.threshold
 }
 
 // states returns the replies of the sleds that belong to the rack.
@@ -108,7 +117,7 @@ func (a *Adoption) chooseEpoch(force bool) error {
 		silent := a.silent(c.Baseboards())
 		switch {
 		case c.Epoch > newest && !force && a.mayBeInUse(c):
-			return errTooFewToAdopt(c.Epoch, silent)
+			return errTooFewToAdopt(silent, false)
 		case c.Epoch == newest && recoverable(c):
 			a.config = c
 			return nil
@@ -119,14 +128,11 @@ func (a *Adoption) chooseEpoch(force bool) error {
 	if i := slices.IndexFunc(configs, recoverable); force && i >= 0 {
 		a.config = configs[i]
 		return nil
-	} else if force || newest == 0 {
-		return wire.Errorf(wire.TooFewMembers, "the %d sleds of this rack that respond cannot recover the secret of any committed epoch; start the others, "+
-			"and upgrade those of an older release", len(a.states()))
 	}
 	if missing == nil {
 		missing = a.silent(a.own.Concerned())
 	}
-	return errTooFewToAdopt(newest, missing)
+	return errTooFewToAdopt(missing, force || newest == 0)
 }
 
 // mayBeInUse reports whether silent members may have committed c and used its secret, although no
@@ -141,9 +147,20 @@ func (a *Adoption) mayBeInUse(c *quorum.Configuration) bool {
 	return !skipped && len(holders) < c.Threshold && len(holders)+len(a.silent(c.Baseboards())) >= c.Threshold
 }
 
-func errTooFewToAdopt(epoch uint64, silent []wire.Baseboard) error {
-	return wire.Errorf(wire.TooFewMembers, "too few sleds respond with a share of epoch %d, and %v do not respond. Start them, with a new --token if a restore has lost "+
-		"their user, and upgrade those of an older release. Only if they are gone for good, force gives up that epoch's secret", epoch, silent).With("silent", nonNil(silent))
+// errTooFewToAdopt names the sleds that might help. final means that force cannot.
+func errTooFewToAdopt(silent []wire.Baseboard, final bool) error {
+	text := "too few sleds respond with a share of the rack's secret. "
+	if len(silent) > 0 {
+		text += fmt.Sprintf("Start %v, with a new --token if a restore has lost their users, and upgrade those of an older release. Only if they are gone for good, ", silent)
+	} else {
+		text += "Unless sleds that enrolled after a restored backup have yet to connect, "
+	}
+	if final {
+		text += "the secret is lost, and the rack must be reset"
+	} else {
+		text += "use force to give up the newest secret for an earlier one"
+	}
+	return wire.Errorf(wire.TooFewMembers, "%s", text).With("silent", nonNil(silent)).With("outcome", wire.NotApplied)
 }
 
 // chooseNetwork trusts a single member, because a config reaches a sled without a trial only after
@@ -160,6 +177,9 @@ func (a *Adoption) chooseNetwork() {
 			a.Disputed = true
 		}
 	}
+	a.Disputed = a.Disputed || slices.ContainsFunc(a.members(), func(s *quorum.RackState) bool {
+		return s.Identity.NetworkGeneration > s.Identity.ConfirmedGeneration
+	})
 }
 
 // Subnet returns the rack's subnet.

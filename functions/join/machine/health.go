@@ -23,11 +23,17 @@ func (s *Status) Observe(r *Record, answers []Answer) {
 	if r.committedEpoch() == 0 || r.Resetting {
 		return
 	}
+	if id := r.successor(answers); id != "" {
+		s.Message = "the sleds have left this rack for another, as after a restore of an older backup; to give that rack this name: muster join adopt " + s.Rack + " --rack-id " + id
+		return
+	}
 	holders := r.classifyHolders(answers)
 	s.Lose(r, holders.lost)
 	s.Message = cmp.Or(s.Message, holders.unavailable(s.Rack))
 	for _, a := range answers {
 		switch id := a.Identity; {
+		case id == nil && r.Joined() && slices.Contains(subtract(r.Peers, r.committedMembers()), a.From):
+			s.explain(a.From, "does not respond; start its muster sled, or send muster join members again with the right list, or with the previous one to cancel")
 		case !slices.Contains(intersect(r.Peers, r.committedMembers()), a.From) || slices.Contains(holders.lost, a.From):
 		case id == nil:
 			s.markStopped(a.From, "the sled does not respond")
@@ -45,6 +51,17 @@ func (s *Status) Observe(r *Record, answers []Answer) {
 			s.explain(a.From, "has missed the end of a change; to repeat it: "+s.membersCommand(r))
 		}
 	}
+}
+
+// successor returns the ID of a rack that members have joined after this one was dissolved, or "".
+func (r *Record) successor(answers []Answer) string {
+	for _, a := range answers {
+		// The ID comes from the sled and must be safe to paste into a shell.
+		if id := a.Identity; id != nil && r.inOtherRack(id) && id.CommittedEpoch != nil && wire.ValidName(*id.RackID) && r.dissolved(answers) {
+			return *id.RackID
+		}
+	}
+	return ""
 }
 
 // unavailable explains why the secret cannot be recovered at present, or returns "".
