@@ -7,7 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/custom"
-	"muster/runtime/internal/written"
+	"muster/internal/written"
 	"muster/runtime/kv"
 	"muster/runtime/server"
 	"muster/runtime/spec"

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"muster/runtime/internal/written"
+	"muster/internal/written"
 	"muster/runtime/pulse"
 	"muster/runtime/store"
 	"muster/runtime/sweep"

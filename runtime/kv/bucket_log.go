@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nuid"
 	"github.com/synadia-io/orbit.go/jetstreamext"
 
-	"muster/runtime/internal/written"
+	"muster/internal/written"
 	"muster/runtime/server"
 	"muster/runtime/store"
 	"muster/wire"

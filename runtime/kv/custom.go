@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"muster/runtime/internal/written"
+	"muster/internal/written"
 	"muster/runtime/server"
 	"muster/runtime/spec"
 	"muster/runtime/store"

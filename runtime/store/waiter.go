@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"muster/runtime/internal/written"
+	"muster/internal/written"
 	"muster/wire"
 )
 
