@@ -35,8 +35,8 @@ func (f *sledFleet) waitSummary(code int, text string) (out string) {
 	return out
 }
 
-// advisedCommand returns the arguments of the muster command with which a line of text ends.
-func advisedCommand(t *testing.T, text, begins string) []string {
+// commandAdvisedIn returns the arguments of the muster command with which a line of text ends.
+func commandAdvisedIn(t *testing.T, text, begins string) []string {
 	t.Helper()
 	_, rest, found := strings.Cut(text, ": muster "+begins)
 	if !found {
@@ -101,7 +101,7 @@ func TestRack_ReinstalledSledGetsANewShare(t *testing.T) {
 		f.stopSled("b")
 		f.wipeStore("b")
 		f.runSleds("b")
-		advice := advisedCommand(t, f.waitSummary(1, "has lost its store"), "join members")
+		advice := commandAdvisedIn(t, f.waitSummary(1, "has lost its store"), "join members")
 		for _, changed := range []string{`"changed":true`, `"changed":false`} {
 			if code, out := f.muster(advice...); code != 0 || !strings.Contains(out, changed) {
 				t.Fatalf("%v: exit %d: %s", advice, code, out)
@@ -141,7 +141,7 @@ func TestRack_ReplacementsDieDuringTheCommit(t *testing.T) {
 		f.waitChanged(wire.OutcomeDone)
 
 		replaceWithDying([]string{"a"}, "x", "y")
-		advice := advisedCommand(t, f.waitSummary(1, "the secret is unavailable"), "join adopt")
+		advice := commandAdvisedIn(t, f.waitSummary(1, "the secret is unavailable"), "join adopt")
 		mustRequest(t, f.nc, "muster.join.adopt.r1", "").mustFailWith(t, wire.TooFewMembers)
 		if code, out := f.muster(advice...); code != 0 {
 			t.Fatalf("%v: exit %d: %s", advice, code, out)

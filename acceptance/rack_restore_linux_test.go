@@ -53,7 +53,7 @@ func TestServer_RackAfterARestore(t *testing.T) {
 	before, network := fingerprint(all[0]), muster("join", "network", "r2")
 
 	c.restoreBackup()
-	advice := advisedCommand(t, status("the record is behind the sleds"), "join adopt")
+	advice := commandAdvisedIn(t, status("the record is behind the sleds"), "join adopt")
 	for _, args := range [][]string{
 		{"members", "r2", "--trust-quorum-peers", peers(all[2])}, {"configure", "r2", "-f", "../docs/rack.toml"}, {"reset", "r2", "--confirm", "r2"},
 	} {
@@ -69,7 +69,7 @@ func TestServer_RackAfterARestore(t *testing.T) {
 	sleds[all[3]].signal(syscall.SIGTERM)
 	sleds[all[3]].waitExit(startLimit)
 	enrol(all[3])
-	muster(advisedCommand(t, status("the record is behind the sleds"), "join adopt")...)
+	muster(commandAdvisedIn(t, status("the record is behind the sleds"), "join adopt")...)
 	status("All is well")
 
 	if got := muster("join", "network", "r2"); got != network {
