@@ -21,10 +21,12 @@ func TestStatus_PrefersRepliesToAnnouncements(t *testing.T) {
 		r.Peers = sledsOf("reinstalled", "repaired", "slow", "frozen", "well", "well too", "well as well")
 		r.Known = r.Peers
 		f := &function{Deps: Deps{Now: time.Now}, requestSlots: make(chan struct{}, len(r.Peers))}
+		slow := whole
+		slow.Baseboard = sledOf("slow")
 		f.announced.Store(&announced{bySled: map[wire.Baseboard]announcement{
 			sledOf("reinstalled"): {whole, time.Now()},
 			sledOf("repaired"):    {wire.Identity{}, time.Now()},
-			sledOf("slow"):        {whole, time.Now()},
+			sledOf("slow"):        {slow, time.Now()},
 			sledOf("frozen"):      {whole, time.Now().Add(-announcementTTL)},
 		}})
 		f.Ask = func(ctx context.Context, to wire.Baseboard, _ string, _, reply any) error {
