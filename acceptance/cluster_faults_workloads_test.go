@@ -120,7 +120,8 @@ func (w *clusterFaultTest) joinWorkload(rack string) func() error {
 		}
 		return w.loop(50*time.Millisecond, func(n int) error {
 			if n > 0 {
-				a, err := w.stats.requestUntilFinal(w.nc(n), "muster.join.reset."+rack, `{"confirm":"`+rack+`"}`)
+				// With an id, an attempt that a frozen server delivers late does not reset the next join.
+				a, err := w.stats.requestUntilFinal(w.nc(n), "muster.join.reset."+rack, `{"confirm":"`+rack+`"}`, wire.HeaderRequestID, fmt.Sprint("reset-", n))
 				if err != nil || a.failure != nil && a.failure.Code != wire.RackNotFound {
 					return fmt.Errorf("reset: %w %s", err, a.raw)
 				}

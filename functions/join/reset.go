@@ -25,6 +25,7 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 	if r.Body.Confirm != rack {
 		return nil, wire.Invalid("confirm", "confirm must be the rack's name")
 	}
+	checkedID := ""
 	if !r.Body.Force { // the operator may be judging the rack by an outdated record
 		record, answers, err := f.observe(ctx, rack)
 		if err != nil {
@@ -36,11 +37,13 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 			}
 			return nil, adviseAdopt(rack, err)
 		}
+		checkedID = record.ID
 	}
 	from := r.Origin
 	from.Digest = "" // otherwise a retry with the same request ID that adds force would be rejected for its different body
 	_, err := f.racks.Update(ctx, rack, from, func(doc *machine.Record, revision uint64) (bool, error) {
-		if !doc.Exists() {
+		// While the sleds were asked, another reset may have finished and a new join may have taken the name.
+		if !doc.Exists() || !r.Body.Force && doc.ID != checkedID {
 			return false, errNotFound(rack)
 		}
 		// If two racks list the same sled, the rack that listed it first has precedence. Dated

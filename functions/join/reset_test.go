@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"testing"
@@ -177,4 +178,26 @@ func TestReset_AsksAgainWhoCannotNow(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The rack is reset and joins again while a reset is still asking the old sleds.
+func TestReset_SparesAJoinThatBeganMeanwhile(t *testing.T) {
+	f := &function{Deps: Deps{Racks: store.NewMemory(wire.BucketRacks), Now: time.Now}, requestSlots: make(chan struct{}, 1)}
+	f.racks = store.New(f.Racks, machine.Codec, store.Config{})
+	put := func(id string) error {
+		return f.updateRecord(t.Context(), "r1", func(r *machine.Record) bool {
+			*r = machine.Record{Kind: machine.ByJoin, ID: id, State: machine.Completed, Peers: sledsOf("a"), LastCommitted: new(uint64(1))}
+			return true
+		})
+	}
+	if err := put("old"); err != nil {
+		t.Fatal(err)
+	}
+	f.Ask = func(context.Context, wire.Baseboard, string, any, any) error {
+		return cmp.Or(put("new"), spec.ErrSilent)
+	}
+	_, err := f.reset(t.Context(), &spec.Request[wire.RackReset]{IDs: []string{"r1"}, Body: wire.RackReset{Confirm: "r1"}})
+	if now, viewErr := f.racks.View(t.Context(), "r1"); viewErr != nil || now.Doc.ID != "new" || now.Doc.Resetting || wire.AsError(err).Code != wire.RackNotFound {
+		t.Errorf("the reset returned %v, and left %+v (%v)", err, now.Doc, viewErr)
+	}
 }
