@@ -7,6 +7,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	_ "muster/internal/fixedseed"
+
 	"muster/wire"
 )
 

@@ -35,7 +35,8 @@ type serverRun struct {
 	Store      string        `required:"" placeholder:"DIR" help:"Directory for this node's data, secret and admin context."`
 	Peers      []string      `placeholder:"HOST[:PORT]" help:"The three nodes of a cluster, including this one. Nodes connect to each other on their port plus 2000. Omit it for a single node."`
 	SecretFile string        `placeholder:"FILE" help:"The cluster's secret, from muster server keygen. The first start copies it to the store. A single node generates its own."`
-	Listen     listenAddress `placeholder:"HOST[:PORT]" help:"Address on which NATS listens, such as 0.0.0.0 (default: --host). Without a port, it is the port of --host."`
+	Listen     cli.Address   `kong:"-"` // released as the flag's field; if set, it overrides ListenFlag
+	ListenFlag listenAddress `name:"listen" placeholder:"HOST[:PORT]" help:"Address on which NATS listens, such as 0.0.0.0 (default: --host). Without a port, it is the port of --host."`
 
 	Restore   string `placeholder:"FILE" help:"Begin with a backup from muster backup, or with standard input for -. Every node's store must be empty; one node needs the file."`
 	DropUsers bool   `help:"With --restore, discard the backup's users, so that all must enrol again. Use it if the secret is lost or has leaked."`
@@ -124,7 +125,10 @@ func (c serverRun) nodeConfig(log *slog.Logger) (config node.Config, err error) 
 	if config.Members, err = node.ParseMembers(c.Host, c.Peers); err != nil {
 		return config, err
 	}
-	config.Listen = c.Listen.of(config.All[config.Self])
+	if c.Listen != "" {
+		c.ListenFlag.address.Host, c.ListenFlag.address.Port = c.Listen.Split()
+	}
+	config.Listen = c.ListenFlag.of(config.All[config.Self])
 	config.Streams = runtime.Topology(functions.Values(), len(config.All))
 	return config, nil
 }
