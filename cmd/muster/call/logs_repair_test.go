@@ -8,7 +8,6 @@ import (
 	"pgregory.net/rapid"
 
 	_ "muster/internal/fixedseed"
-
 	"muster/wire"
 )
 
