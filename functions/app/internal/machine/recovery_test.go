@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"muster/internal/insync"
 	"muster/wire"
@@ -249,5 +250,24 @@ func TestStatus_OfAHiveThatIsNotServingSteadily(t *testing.T) {
 		if got := Status(s.app, o); got.State+": "+got.Message != want || got.Down {
 			t.Errorf("%s: %s; want %s", got.State, got.Message, want)
 		}
+	}
+}
+
+// The silent hive may be one that a rollout had stopped before the restore.
+func TestRestore_RolloutWaitsBrieflyForSilentHives(t *testing.T) {
+	s := shipped(t, "a")
+	s.restore()
+	s.hive("h1").silent = true
+	s.must(s.apply(withSecret("b", "rollback")))
+	startsRollout := func(after time.Duration) bool {
+		o, a := s.observe(), s.app
+		o.Now = a.ChangedAt.Add(after)
+		for d := Decide(a, o); d.Save != nil; d = Decide(a, o) {
+			a = d.Save
+		}
+		return a.Run != nil
+	}
+	if early, late := startsRollout(time.Second), startsRollout(reportWait); early || !late {
+		t.Errorf("the rollout starts after 1 s: %t; after %v: %t", early, reportWait, late)
 	}
 }

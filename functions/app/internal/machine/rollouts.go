@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"muster/internal/insync"
 	"muster/wire"
 )
 
@@ -52,7 +53,7 @@ func (p *pass) beginRun() {
 	case c != nil && c.Withdrawn:
 		p.Candidate = nil
 	case c.isLive():
-		if !p.awaitsEntries() && p.targets(false) != nil {
+		if !p.awaitsEntries() && !p.awaitsReports() && p.targets(false) != nil {
 			p.nameRun(false)
 		}
 	case (c == nil || c.RolledBack) && p.isCatchUpDue():
@@ -65,6 +66,18 @@ func (p *pass) awaitsEntries() bool {
 	return p.Now.Sub(p.ChangedAt) < declareWait && slices.ContainsFunc(p.selected, func(h *Hive) bool {
 		return h.mustAdopt() || p.Good == nil && h.isOpen() && h.State == ""
 	})
+}
+
+// reportWait covers a hive's reconnect and the retry of the report that it was writing.
+const reportWait = 10 * time.Second
+
+// awaitsReports reports whether the candidate's rollout should wait for silent hives before it stops an
+// instance. A restore forgets which hives a rollout had stopped, and only their reports show it.
+func (p *pass) awaitsReports() bool {
+	reports := func(h *Hive) bool { return h.Sync != insync.Silent }
+	isDown := slices.ContainsFunc(p.selected, reports) && !slices.ContainsFunc(p.selected, (*Hive).serves)
+	return p.LatestRestore != "" && p.Now.Sub(p.ChangedAt) < reportWait && !isDown &&
+		slices.ContainsFunc(p.selected, func(h *Hive) bool { return h.State == wire.Up && !reports(h) })
 }
 
 func (p *pass) nameRun(catchUp bool) {
