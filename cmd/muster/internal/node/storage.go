@@ -115,12 +115,13 @@ func (n *Node) checkBackupFits(hellos []*hello) error {
 // fitStreams adapts the streams and then the account's limit. If that has to wait for other nodes,
 // it continues in the background.
 func (n *Node) fitStreams(ctx context.Context) {
-	if done, _ := n.tryFit(ctx); done { // an error recurs below
+	limits := map[string]int64{}
+	if done, _ := n.tryFit(ctx, limits); done { // an error recurs below
 		return
 	}
 	n.tasks.Go(func() {
 		for warnAt := time.Now().Add(time.Minute); ctxtime.Sleep(n.running, 200*time.Millisecond); {
-			done, err := n.tryFit(n.running)
+			done, err := n.tryFit(n.running, limits)
 			if done {
 				return
 			} else if err != nil && time.Now().After(warnAt) {
@@ -132,8 +133,9 @@ func (n *Node) fitStreams(ctx context.Context) {
 }
 
 // tryFit is done once this node's own copies have their new limits. Until then, it needs the higher
-// account limit in order to apply the edits.
-func (n *Node) tryFit(ctx context.Context) (done bool, err error) {
+// account limit in order to apply the edits. limits carries the lowered limits from one attempt to the
+// next, because streams that are only partly lowered may no longer overbook the storage.
+func (n *Node) tryFit(ctx context.Context, limits map[string]int64) (done bool, err error) {
 	if !n.srv.JetStreamEnabled() || !n.checkCopies().OK {
 		return false, nil
 	}
@@ -145,7 +147,10 @@ func (n *Node) tryFit(ctx context.Context) (done bool, err error) {
 		return false, fmt.Errorf("the data that this node has copied %w", err)
 	}
 	for i, s := range streams.Fit(n.MaxFileStore) {
-		if s.Limit == streams[i].Limit {
+		if s.Limit != streams[i].Limit {
+			limits[s.Name] = s.Limit
+		}
+		if s.Limit = limits[s.Name]; s.Limit == 0 || s.Limit >= streams[i].Limit || s.Limit < s.Bytes {
 			continue
 		}
 		if err := n.editStream(ctx, s.Name, func(c *jetstream.StreamConfig) { c.MaxBytes = min(c.MaxBytes, s.Limit) }); err != nil {
