@@ -308,8 +308,8 @@ linters:
             - "${config-path}/functions/join/rackconfig/**"
             - "${config-path}/functions/declare/change.go"
             - "${config-path}/functions/declare/undo_plan.go"
-            - "${config-path}/cmd/muster/internal/users/directory.go"
-            - "${config-path}/cmd/muster/internal/users/rules.go"
+            - "${config-path}/internal/server/users/directory.go"
+            - "${config-path}/internal/server/users/rules.go"
             - "${config-path}/edge/sled/state.go"
             - "${config-path}/edge/sled/validate.go"
             - "${config-path}/edge/sled/epochs.go"
@@ -416,7 +416,7 @@ linters:
           allow:
             - muster/cmd/muster/cli$
             - muster/cmd/muster/functions$
-            - muster/cmd/muster/internal/role$
+            - muster/internal/server/role$
           deny:
             - pkg: muster/cmd/
               desc: "within cmd, perms may import only cli, functions and role"
@@ -444,16 +444,16 @@ linters:
             - muster/cmd/muster/cli$
             - muster/cmd/muster/connection$
             - muster/cmd/muster/call/
-            - muster/cmd/muster/internal/backup$
+            - muster/internal/server/backup$
             - muster/cmd/muster/internal/cmdline$
-            - muster/cmd/muster/internal/enrol$
-            - muster/cmd/muster/internal/node$
-            - muster/cmd/muster/internal/pki$
+            - muster/internal/server/enrol$
+            - muster/internal/server/node$
+            - muster/internal/server/pki$
             - muster/cmd/muster/internal/progress$
             - muster/cmd/muster/internal/prompt$
-            - muster/cmd/muster/internal/role$
+            - muster/internal/server/role$
             - muster/cmd/muster/internal/ship$
-            - muster/cmd/muster/internal/users$
+            - muster/internal/server/users$
             - muster/cmd/muster/glance$ # the summary for status and the board
             - muster/cmd/muster/board$
             - muster/cmd/muster/board/
@@ -515,7 +515,7 @@ linters:
           list-mode: lax
           files:
             - "${config-path}/internal/**"
-            - "!${config-path}/internal/banktest/**" # a custom function for tests
+            - "!${config-path}/internal/testing/banktest/**" # a custom function for tests
             - "!$test"
           allow:
             - muster/internal/
@@ -630,7 +630,7 @@ linters:
         path: _test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
-        path-except: ^functions/([^/]+/(internal/)?machine/.+\.go|(file|secret)/record\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^fn/internal/core/|^functions/registry/(entry|cursor)\.go$|^cmd/muster/internal/users/(directory|rules|access)\.go$|^edge/hive/(plan|changes|predecessor|healthcheck|status|offline|backend|duplicate|restored|incidents|staging)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
+        path-except: ^functions/([^/]+/(internal/)?machine/.+\.go|(file|secret)/record\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^fn/internal/core/|^functions/registry/(entry|cursor)\.go$|^internal/server/users/(directory|rules|access)\.go$|^edge/hive/(plan|changes|predecessor|healthcheck|status|offline|backend|duplicate|restored|incidents|staging)\.go$|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
       # These tables call the state machine only to reach a state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$

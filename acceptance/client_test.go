@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"muster/client"
-	"muster/cmd/muster/functions"
 	"muster/functions/join"
 	"muster/internal/network"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -23,7 +23,7 @@ func TestClient_HasACallForEachOp(t *testing.T) {
 		wire.Rollout: reflect.TypeFor[client.RolloutCalls](), wire.Registry: reflect.TypeFor[client.RegistryCalls](),
 		wire.App: reflect.TypeFor[client.AppCalls](), wire.File: reflect.TypeFor[client.FileCalls](), wire.Secret: reflect.TypeFor[client.SecretCalls](),
 	}
-	for _, fn := range functions.Values() {
+	for _, fn := range builtin.Values() {
 		if calls[fn.Name] == nil {
 			t.Errorf("package client has no calls for function %s", fn.Name)
 			continue

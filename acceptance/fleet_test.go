@@ -11,8 +11,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"muster/cmd/muster/functions"
 	"muster/cmd/muster/glance"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -105,7 +105,7 @@ func TestFleet_OnTwoReplicas(t *testing.T) {
 // Such a user may neither scan nor read labels.
 func TestFleet_ListWithAUserOfTheFirstRelease(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		first := spec.NeededOf(functions.Values(), wire.Inbox(replicaUser))
+		first := spec.NeededOf(builtin.Values(), wire.Inbox(replicaUser))
 		s := serverWithUsers(t, "{user: root, password: less}\n"+userConfig(replicaUser, permissions{publish: first.Publish, subscribe: first.Subscribe}, true))
 		serveAs(t, strings.Replace(s.URL(), "//", "//"+replicaUser+":less@", 1), "declare")
 		nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))

@@ -20,8 +20,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/client"
-	"muster/internal/banktest"
 	"muster/internal/parallel"
+	"muster/internal/testing/banktest"
 	"muster/runtime/natstest"
 )
 
@@ -143,7 +143,7 @@ func BenchmarkTimers(b *testing.B) {
 	if n, err := strconv.Atoi(os.Getenv("TIMERS")); err == nil {
 		waiting = n
 	}
-	binary, c := buildProgram(b, "internal/bank"), startServerCluster(b, 3)
+	binary, c := buildProgram(b, "../internal/testing/bank"), startServerCluster(b, 3)
 	user, nc, reader := c.login("function:bank"), c.connect(c.login("operator")), c.connect(c.login("reader"))
 	replica, began := startFunction(b, binary, "--context", user), time.Now()
 	transfer := func(account string, millis int) {

@@ -12,13 +12,13 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/client"
-	"muster/internal/banktest"
+	"muster/internal/testing/banktest"
 	"muster/runtime/natstest"
 )
 
 func TestFunctions_TransfersAreExactWhileReplicasAndServersDie(t *testing.T) {
 	t.Parallel()
-	binary, c := buildProgram(t, "internal/bank"), startServerCluster(t, 3)
+	binary, c := buildProgram(t, "../internal/testing/bank"), startServerCluster(t, 3)
 	operator := c.login("operator")
 	nc := c.connect(operator, nats.MaxReconnects(-1)) // before the function has a user
 	user := c.login("function:bank")
@@ -57,7 +57,7 @@ func TestFunctions_TransfersAreExactWhileReplicasAndServersDie(t *testing.T) {
 
 func TestFunctions_BackupHoldsRecordsTimersAndUsers(t *testing.T) {
 	t.Parallel()
-	binary, port := buildProgram(t, "internal/bank"), nodePorts(t)
+	binary, port := buildProgram(t, "../internal/testing/bank"), nodePorts(t)
 	old := newServerCluster(t, 1, port)
 	old.start(0).waitReady()
 	operator, user := old.login("operator"), old.login("function:bank")

@@ -40,7 +40,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -116,7 +116,7 @@ const replicaUser, replicaPassword = "function.all", "served"
 // defaultUsers returns the users of a test server that has no user configuration of its own: an
 // unrestricted user for the test's connections, and replicaUser.
 func defaultUsers() []*server.User {
-	p := runtime.PermissionsOf(functions.Values(), wire.Inbox(replicaUser))
+	p := runtime.PermissionsOf(builtin.Values(), wire.Inbox(replicaUser))
 	return []*server.User{
 		{Username: "anybody", Password: "may do everything"},
 		{Username: replicaUser, Password: replicaPassword, Permissions: &server.Permissions{

@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -64,7 +64,7 @@ func TestReleases_BucketsOfAnOldServerNameWhatMendsThem(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range runtime.Topology(functions.Values(), 1) {
+	for _, c := range runtime.Topology(builtin.Values(), 1) {
 		if _, err := js.CreateStream(testContext(t), c); err != nil {
 			t.Fatal(err)
 		}
@@ -87,7 +87,7 @@ func TestReleases_BucketsOfAnOldServerNameWhatMendsThem(t *testing.T) {
 		_, body := p.get("/readyz")
 		return strings.Contains(body, mend) && !strings.Contains(body, wire.ServerTooOld)
 	})
-	for _, c := range runtime.Topology(functions.Values(), 1) { // as the commands do
+	for _, c := range runtime.Topology(builtin.Values(), 1) { // as the commands do
 		if _, err := js.UpdateStream(testContext(t), c); err != nil {
 			t.Fatal(err)
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -50,7 +50,7 @@ func everyChange() []changeRequest {
 		{"join.start.r1", joinBody("172.20.15.22", serials(3)...)},
 		{"join.reset.r1", `{"confirm":"r1","force":true}`},
 	}
-	for _, fn := range functions.Values() {
+	for _, fn := range builtin.Values() {
 		for _, op := range fn.Ops {
 			prefix := fn.Name + "." + op.Name
 			if op.Changes && !slices.ContainsFunc(all, func(c changeRequest) bool { return strings.HasPrefix(c.path, prefix+".") }) {

@@ -19,8 +19,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"muster/cmd/muster/functions"
 	"muster/internal/health"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -207,7 +207,7 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 			t.Fatal("cannot publish")
 		}
 		natstest.Eventually(t, startLimit, "all functions answer outside", func() bool {
-			return arrived.all()[reply+strconv.Itoa(sent)] == len(functions.Names())
+			return arrived.all()[reply+strconv.Itoa(sent)] == len(builtin.Names())
 		})
 	}
 	if all := taken.all(); len(all) > 0 {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -111,7 +111,7 @@ func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s, root := startPermsFixture(t)
 		var requests, changes, triggers []string
-		for _, fn := range functions.Values() {
+		for _, fn := range builtin.Values() {
 			for _, op := range fn.Ops {
 				subject := fn.Name + "." + op.Name + strings.Repeat(".x", len(op.IDs))
 				requests = append(requests, "muster."+subject)

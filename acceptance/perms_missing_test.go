@@ -14,10 +14,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"muster/cmd/muster/functions"
 	"muster/edge/hive"
 	"muster/functions/declare"
 	"muster/internal/network"
+	"muster/internal/server/builtin"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/runtime/spec"
@@ -51,7 +51,7 @@ func ready(checks []runtime.Check) bool {
 
 // TestPerms_OneLess removes each permission of a function in turn, and expects readiness to name it.
 func TestPerms_OneLess(t *testing.T) {
-	for _, fn := range functions.Values() {
+	for _, fn := range builtin.Values() {
 		fn.Ready = nil // only a function that serves can pass its own check
 		t.Run(fn.Name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) { removeEachPermission(t, fn) })

@@ -16,9 +16,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"muster/cmd/muster/functions"
 	"muster/functions/join"
 	"muster/functions/resolve"
+	"muster/internal/server/builtin"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -63,7 +63,7 @@ var uses = map[string]func(t *testing.T, operator, reader *nats.Conn){
 // TestPerms_EverythingRunsOnThem runs functions, sleds, a hive and an operator, each with its own generated permissions.
 func TestPerms_EverythingRunsOnThem(t *testing.T) {
 	roles := []string{"operator", "reader", "trigger", "dead", "admin", "hive:h1"}
-	for _, name := range functions.Names() {
+	for _, name := range builtin.Names() {
 		roles = append(roles, "function:"+name)
 	}
 	for _, serial := range serials(3) {
@@ -75,7 +75,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 		s.Server().SetLogger(log, false, true)
 		var serving []*program
 		for range 2 { // the first replicas make the events stream, the second ones find it and look what it has read
-			for _, name := range functions.Names() {
+			for _, name := range builtin.Names() {
 				serving = append(serving, launch(t, s.argsAs("function."+name, "serve", name, "--http", "127.0.0.1:0")...))
 			}
 			for _, p := range serving {
@@ -94,7 +94,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 		all = append(all, launch(t, s.argsAs("hive.h1", "hive", "--name", "h1", "--http", "127.0.0.1:0")...))
 		operator, reader := s.connect("operator.operator"), s.connect("reader.reader")
 		actAsCustomFunction(t, s.connect("admin.admin"))
-		for _, name := range functions.Names() {
+		for _, name := range builtin.Names() {
 			use := uses[name]
 			if use == nil {
 				t.Fatalf("nobody uses %s here: add it to uses", name)
@@ -243,7 +243,7 @@ func useResolve(t *testing.T, operator, reader *nats.Conn) {
 // useTriggers publishes a trigger for each function that is good for nothing. It is taken, and kept as one that failed.
 func useTriggers(t *testing.T, nc *nats.Conn) {
 	t.Helper()
-	for i, fn := range functions.Values() {
+	for i, fn := range builtin.Values() {
 		changes := slices.IndexFunc(fn.Ops, func(op runtime.Op) bool { return op.Triggerable() })
 		if changes < 0 {
 			continue // it takes none

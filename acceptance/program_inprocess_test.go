@@ -12,12 +12,12 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/edge"
-	"muster/cmd/muster/functions"
 	permscmd "muster/cmd/muster/perms"
 	registercmd "muster/cmd/muster/register"
 	"muster/cmd/muster/serve"
 	"muster/cmd/muster/status"
 	"muster/cmd/muster/watch"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/runtime/spec"
 )
@@ -66,8 +66,8 @@ func (p *program) startInProcess() {
 	}
 	// Muster generates a subcommand for each op of each function (such as `declare set`). That is
 	// slow, so only the function named by the first argument is included.
-	named := slices.DeleteFunc(functions.Values(), func(fn spec.Function) bool { return fn.Name != args[0] })
-	muster := clitest.Of[inProcessCommands](kong.Vars(functions.Vars()), callcmd.Ops(named))
+	named := slices.DeleteFunc(builtin.Values(), func(fn spec.Function) bool { return fn.Name != args[0] })
+	muster := clitest.Of[inProcessCommands](kong.Vars(builtin.Vars()), callcmd.Ops(named))
 	go func() {
 		defer close(p.exited)
 		if p.exitCode = muster(ctx, args, streams); killed.Err() != nil {

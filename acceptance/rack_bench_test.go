@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"muster/cmd/muster/functions"
 	"muster/edge/sled"
 	"muster/functions/join/machine"
+	"muster/internal/server/builtin"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -39,7 +39,7 @@ func BenchmarkRack_AddOneTo31(b *testing.B) {
 		return bus
 	}
 	bus, nc := connect(), natstest.Connect(b, url)
-	if _, err := bus.Serve(b.Context(), functions.Serving(functions.Process{Bus: bus, Log: log}, []string{wire.Join})[0], prometheus.NewRegistry()); err != nil {
+	if _, err := bus.Serve(b.Context(), builtin.Serving(builtin.Process{Bus: bus, Log: log}, []string{wire.Join})[0], prometheus.NewRegistry()); err != nil {
 		b.Fatal(err)
 	}
 	var running sync.WaitGroup

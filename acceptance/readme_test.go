@@ -16,8 +16,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"muster/cmd/muster/functions"
 	"muster/edge/sled"
+	"muster/internal/server/builtin"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -73,7 +73,7 @@ var outputMasks = []struct {
 
 // tableCommand matches the commands that print a table on a terminal, which is the format that the
 // pages show.
-var tableCommand = regexp.MustCompile(`^go run ./cmd/muster (apply|` + strings.Join(functions.Names(), "|") + `) `)
+var tableCommand = regexp.MustCompile(`^go run ./cmd/muster (apply|` + strings.Join(builtin.Names(), "|") + `) `)
 
 // normalizeOutput applies outputMasks and trims surrounding white space.
 func normalizeOutput(s string) string {
@@ -171,7 +171,7 @@ func TestContract_Tables(t *testing.T) {
 		codes[fmt.Sprintf("%s | %d | no", code, code.Status())] = true
 	}
 	sled := sled.Function(wire.Baseboard{PartNumber: "<part>", SerialNumber: "<serial>"})
-	for _, fn := range append(functions.Values(), sled) {
+	for _, fn := range append(builtin.Values(), sled) {
 		for _, op := range runtime.SchemasOf(fn).Ops {
 			subjects[op.Subject] = true
 			for _, code := range op.Errors {
@@ -204,7 +204,7 @@ func TestContract_Tables(t *testing.T) {
 // the definitions of the functions.
 func TestContract_BucketsAndEvents(t *testing.T) {
 	buckets, events := map[string]bool{}, map[string]bool{}
-	for _, fn := range functions.Values() {
+	for _, fn := range builtin.Values() {
 		for _, use := range fn.Buckets {
 			buckets[use.Bucket.Name] = true
 			if use.Bucket.EventType != "" {

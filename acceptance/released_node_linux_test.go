@@ -18,7 +18,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/client"
-	"muster/internal/banktest"
+	"muster/internal/testing/banktest"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -199,7 +199,7 @@ func releasedBank(t *testing.T) string {
 func TestReleased_FunctionTimers(t *testing.T) {
 	t.Parallel()
 	f := startMixedFleet(t, 1)
-	old, rebuilt, user := releasedBank(t), buildProgram(t, "internal/bank"), f.old.login("function:bank")
+	old, rebuilt, user := releasedBank(t), buildProgram(t, "../internal/testing/bank"), f.old.login("function:bank")
 	replica := startFunction(t, old, "--context", user)
 	transfer := func(id string, amount int, delay time.Duration) {
 		body := fmt.Sprintf(`{"to":"b","amount":%d,"millis":%d}`, amount, delay.Milliseconds())

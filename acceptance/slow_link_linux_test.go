@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"muster/client"
-	"muster/internal/slownet"
+	"muster/internal/testing/slownet"
 	"muster/runtime/natstest"
 	"muster/wire"
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"muster/client"
-	"muster/internal/slownet"
+	"muster/internal/testing/slownet"
 	"muster/runtime/natstest"
 	"muster/wire"
 )

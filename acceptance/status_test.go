@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -14,7 +14,7 @@ import (
 func TestStatus_AFunctionWithRecordsNeedsAReplica(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		roles := []string{"operator", "reader", "admin"}
-		for _, name := range functions.Names() {
+		for _, name := range builtin.Names() {
 			roles = append(roles, "function:"+name)
 		}
 		s := startAuthServer(t, "conf", "", roles...)

@@ -27,10 +27,10 @@ import (
 	"muster/wire"
 )
 
-// buildWebapp builds acceptance/internal/webapp once and returns its path.
+// buildWebapp builds internal/testing/webapp once and returns its path.
 var buildWebapp = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(binaryDir, "webapp")
-	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", path, "muster/acceptance/internal/webapp").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", path, "muster/internal/testing/webapp").CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build webapp: %w\n%s", err, out)
 	}
 	return path, nil

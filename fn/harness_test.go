@@ -21,12 +21,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"muster/client"
-	"muster/cmd/muster/functions"
 	"muster/fn"
 	"muster/fn/internal/core"
 	"muster/fn/internal/host"
 	"muster/internal/dial"
 	"muster/internal/network"
+	"muster/internal/server/builtin"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -75,7 +75,7 @@ func (w *world) serveBuiltIn(flags dial.Flags) (stop func()) {
 		return flags.Dial(func(*nats.Options) string { return "" }, o...)
 	}})
 	must(w.t, err)
-	fns, metrics := functions.Serving(functions.Process{Bus: bus, Log: log}, []string{wire.Declare, wire.Registry}), prometheus.NewRegistry()
+	fns, metrics := builtin.Serving(builtin.Process{Bus: bus, Log: log}, []string{wire.Declare, wire.Registry}), prometheus.NewRegistry()
 	var services []*runtime.Service
 	for _, f := range fns {
 		s, err := bus.Serve(w.t.Context(), f, metrics)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"muster/internal/banktest"
+	"muster/internal/testing/banktest"
 	"muster/runtime/natstest"
 	"muster/wire"
 )

@@ -6,9 +6,9 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/functions"
 	"muster/cmd/muster/internal/discover"
 	"muster/edge/sled"
+	"muster/internal/server/builtin"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -28,11 +28,11 @@ func (asyncapi) Help() string {
 const apiVersion = "1.0.0"
 
 func (c asyncapi) Run(ctx context.Context, std cli.Streams) error {
-	// functions.Values returns the definitions of Muster's functions (its NATS micro services), but
+	// builtin.Values returns the definitions of Muster's functions (its NATS micro services), but
 	// omits the sled function: each sled (a server in a rack) serves that one on subjects that
 	// contain the sled's part and serial number. Describe it once, with placeholders for both.
 	anySled := sled.Function(wire.Baseboard{PartNumber: "{part}", SerialNumber: "{serial}"})
-	fns := append(functions.Values(), anySled)
+	fns := append(builtin.Values(), anySled)
 	if c.Custom || c.Flags != (connection.Flags{}) {
 		running, err := discover.All(ctx, c.Flags, std.Err)
 		if err != nil {

@@ -13,8 +13,8 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
-	"muster/cmd/muster/functions"
 	"muster/internal/custom"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/runtime/spec"
 )
@@ -110,7 +110,7 @@ func TestCustomCommand_MalformedSchemaIsAnError(t *testing.T) {
 
 // The command line treats every name that is not reserved as a custom function's.
 func TestCustomCommand_AllOtherCommandsAreReserved(t *testing.T) {
-	names := functions.Names()
+	names := builtin.Names()
 	for field := range reflect.TypeFor[commands]().Fields() {
 		if _, isCommand := field.Tag.Lookup("cmd"); isCommand {
 			names = append(names, strings.ToLower(field.Name))

@@ -17,9 +17,9 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/functions"
-	"muster/cmd/muster/internal/enrol"
 	"muster/cmd/muster/serve"
+	"muster/internal/server/builtin"
+	"muster/internal/server/enrol"
 )
 
 // This file checks the systemd units and Kubernetes manifests under deploy/ against the flags,
@@ -30,7 +30,7 @@ import (
 func expectValidArgs(t *testing.T, args []string) {
 	t.Helper()
 	var c commands
-	parser, err := kong.New(&c, kong.Name("muster"), kong.Vars(functions.Vars()), kong.Exit(func(int) { t.Errorf("muster %q asks for help", args) }))
+	parser, err := kong.New(&c, kong.Name("muster"), kong.Vars(builtin.Vars()), kong.Exit(func(int) { t.Errorf("muster %q asks for help", args) }))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,6 @@ import (
 	"muster/cmd/muster/call"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/edge"
-	"muster/cmd/muster/functions"
 	"muster/cmd/muster/internal/admin"
 	"muster/cmd/muster/internal/discover"
 	"muster/cmd/muster/internal/scaffold"
@@ -32,6 +31,7 @@ import (
 	"muster/cmd/muster/status"
 	"muster/cmd/muster/watch"
 	"muster/internal/custom"
+	"muster/internal/server/builtin"
 	"muster/runtime/spec"
 )
 
@@ -108,7 +108,7 @@ func command(ctx context.Context, args []string, std cli.Streams) int {
 		Complete manual.Complete `cmd:"" name:"__complete" hidden:""`
 		Version  cli.Version     `help:"Print Muster's version and the minimum NATS version."`
 	}
-	fns := functions.Values() // definitions of all functions and their ops
+	fns := builtin.Values() // definitions of all functions and their ops
 	// These commands do not need the generated op subcommands, and building those would double their run time.
 	if name := cli.CommandName(args); name == "status" || name == "call" {
 		fns = nil
@@ -119,6 +119,6 @@ func command(ctx context.Context, args []string, std cli.Streams) int {
 		}
 		fns = []spec.Function{fn}
 	}
-	return cli.Run(ctx, &grammar, args, std, kong.Vars(functions.Vars()), call.Ops(fns),
+	return cli.Run(ctx, &grammar, args, std, kong.Vars(builtin.Vars()), call.Ops(fns),
 		kong.Description("A fleet control plane built from stateless functions on NATS. To try it, run muster up. A running function of your own is a command too: muster NAME --help.\n\n"+cli.Codes))
 }

@@ -12,7 +12,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 )
 
@@ -21,7 +21,7 @@ import (
 func TestOps_Examples(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		away, man := natstest.Reserve(t).URL(), strings.ReplaceAll(muster.Run("man").Out, `\-`, "-")
-		for _, fn := range functions.Values() {
+		for _, fn := range builtin.Values() {
 			for _, op := range fn.Ops {
 				if op.Private || op.Command.Hidden {
 					continue

@@ -13,7 +13,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -64,7 +64,7 @@ func TestPerms_DiscoveryShowsWhatIsThere(t *testing.T) {
 					}
 				}
 				want := map[string]int{wire.Service(wire.Join): 1}
-				for _, name := range functions.Names() {
+				for _, name := range builtin.Names() {
 					want[wire.Service(name)] += 2
 				}
 				for range 5 {

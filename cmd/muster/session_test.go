@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/cmd/muster/cli/clitest"
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -137,7 +137,7 @@ var requestIDPattern = regexp.MustCompile(`"request_id":"[A-Za-z0-9]{22}"`)
 // normalizeOutput converts command output to the form stored in transcripts. It replaces generated
 // request IDs with "…", and the list of all Muster functions (services) with FUNCTIONS.
 func normalizeOutput(text string) string {
-	text = strings.ReplaceAll(text, `"`+strings.Join(functions.Names(), `","`)+`"`, "FUNCTIONS")
+	text = strings.ReplaceAll(text, `"`+strings.Join(builtin.Names(), `","`)+`"`, "FUNCTIONS")
 	return requestIDPattern.ReplaceAllString(text, `"request_id":"…"`)
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -38,7 +38,7 @@ func (c topology) Run(std cli.Streams) error {
 	if c.Format == "nack" && c.Out != "" {
 		return cli.Exit(cli.Usage, errors.New("--format nack only prints to standard output; omit --out"))
 	}
-	streams := runtime.Topology(functions.Values(), c.Replicas)
+	streams := runtime.Topology(builtin.Values(), c.Replicas)
 	if c.Format == "nack" {
 		_, err := std.Out.Write(nackResources(streams))
 		return err

@@ -12,7 +12,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -23,7 +23,7 @@ const deployNATS = "../../deploy/nats"
 // arguments that print it.
 func generatedFiles() map[string][]string {
 	perms := []string{"perms", "--role", "function:all"}
-	for _, name := range functions.Names() {
+	for _, name := range builtin.Names() {
 		perms = append(perms, "--role", "function:"+name)
 	}
 	for _, role := range []string{"operator", "trigger", "reader", "dead", "hive:h1", "sled:913-0000019:2FAKE001"} {

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/edge/hook"
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 	"muster/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"muster/internal/slownet"
+	"muster/internal/testing/slownet"
 	"muster/runtime/natstest"
 )
 

@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/internal/custom"
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 	"muster/wire"
 )
 

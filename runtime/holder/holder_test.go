@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 )
 
 // simulation runs several replicas in fixed time steps. A heartbeat arrives within one step.

@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 )
 
 func TestRemovals(t *testing.T) {

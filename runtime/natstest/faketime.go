@@ -14,8 +14,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server/ats"
 
-	"muster/internal/memnet"
 	"muster/internal/network"
+	"muster/internal/testing/memnet"
 )
 
 // FakeTime runs test in a [synctest] bubble, which has a fake clock. The NATS servers, clients and

@@ -6,7 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 )
 
 // simulation models a process, its NATS server and the messages in flight, in steps of 10 ms.

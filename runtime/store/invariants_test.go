@@ -11,7 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 	"muster/runtime/store"
 	"muster/wire"
 )

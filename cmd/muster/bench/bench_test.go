@@ -19,8 +19,8 @@ import (
 	"muster/cmd/muster/call"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
-	"muster/cmd/muster/functions"
 	"muster/cmd/muster/serve"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -199,7 +199,7 @@ var muster = clitest.Of[struct {
 	Serve serve.Command `cmd:""`
 	Call  call.Command  `cmd:""`
 	Bench Command       `cmd:""`
-}](kong.Vars(functions.Vars()))
+}](kong.Vars(builtin.Vars()))
 
 // TestMain lets the test binary act as muster, because the benchmark re-executes itself for the
 // echo service.

@@ -22,7 +22,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -138,7 +138,7 @@ func (c Command) readBody(ctx context.Context, std cli.Streams, subject string, 
 	return src.read(ctx, std, client)
 }
 
-var allFunctions = sync.OnceValue(functions.Values)
+var allFunctions = sync.OnceValue(builtin.Values)
 
 // findOp returns the function and op that subject addresses, and the names, such as that of a hive,
 // that follow the op in the subject. op is nil if this release has no such op.

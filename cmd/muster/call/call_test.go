@@ -17,8 +17,8 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
-	"muster/cmd/muster/functions"
 	"muster/cmd/muster/serve"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -243,6 +243,6 @@ func TestCall_BodyTooLargeForTheServer(t *testing.T) {
 var muster = clitest.Of[struct {
 	Serve serve.Command `cmd:""`
 	Call  Command       `cmd:""`
-}](kong.Vars(functions.Vars()))
+}](kong.Vars(builtin.Vars()))
 
 func TestMain(m *testing.M) { clitest.Main(m, nil) }

@@ -19,10 +19,10 @@ import (
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/edge"
-	"muster/cmd/muster/functions"
 	"muster/cmd/muster/perms"
 	"muster/cmd/muster/serve"
 	"muster/cmd/muster/watch"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 )
 
@@ -242,6 +242,6 @@ var muster = clitest.Of[struct {
 	Watch watch.Command `cmd:""`
 	Hive  edge.Hive     `cmd:""`
 	Perms perms.Command `cmd:""`
-}](kong.Vars(functions.Vars()))
+}](kong.Vars(builtin.Vars()))
 
 func TestMain(m *testing.M) { clitest.Main(m, nil) }

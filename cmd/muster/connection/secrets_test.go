@@ -16,7 +16,7 @@ import (
 	"muster/cmd/muster/call"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 )
 
@@ -73,7 +73,7 @@ func checkNoSecret(t *testing.T, where, text string) {
 // most of the cost of a run.
 var onlyCall = clitest.Of[struct {
 	Call call.Command `cmd:""`
-}](kong.Vars(functions.Vars()))
+}](kong.Vars(builtin.Vars()))
 
 // TestSecrets_AreShownNowhere puts marked secrets into every NATS context field, variable and flag,
 // and checks that none appears in the output or logs.

@@ -16,10 +16,10 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/internal/enrol"
-	"muster/cmd/muster/internal/role"
 	"muster/edge/hive"
 	"muster/internal/hostname"
+	"muster/internal/server/enrol"
+	"muster/internal/server/role"
 	"muster/runtime"
 	"muster/wire"
 )

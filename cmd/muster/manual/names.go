@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/functions"
 	"muster/internal/resend"
+	"muster/internal/server/builtin"
 	"muster/runtime/ask"
 	"muster/wire"
 )
@@ -30,7 +30,7 @@ const lookupTimeout = 2 * time.Second
 // a timeout it is nil, never partial: the shell inserts the prefix that all results share, which
 // for a partial list could rule out the name that the user wants.
 func (p *partialCommand) lookupNames(ctx context.Context, kind, prefix string) []string {
-	for _, fn := range functions.Values() {
+	for _, fn := range builtin.Values() {
 		for _, op := range fn.Ops {
 			if op.Command.Lists != kind || len(p.args) < len(op.IDs) || slices.ContainsFunc(p.args[:len(op.IDs)], isInvalidName) {
 				continue

@@ -16,8 +16,8 @@ import (
 	"github.com/synadia-io/orbit.go/natscontext"
 
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/internal/role"
 	"muster/internal/custom"
+	"muster/internal/server/role"
 	"muster/runtime"
 )
 

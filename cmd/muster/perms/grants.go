@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/internal/role"
 	"muster/internal/custom"
+	"muster/internal/server/role"
 	"muster/internal/textfile"
 )
 

@@ -16,9 +16,9 @@ import (
 	"github.com/synadia-io/orbit.go/natscontext"
 
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/functions"
-	"muster/cmd/muster/internal/role"
 	"muster/internal/custom"
+	"muster/internal/server/builtin"
+	"muster/internal/server/role"
 	"muster/internal/textfile"
 	"muster/runtime"
 )
@@ -77,7 +77,7 @@ func templateScope(r role.Role) scope {
 func allScopes(grants map[string]custom.Grants) map[string]scope {
 	singleBackend := scopeOf(role.Role{Kind: role.Backend, Names: []string{"*", "*"}})
 	all := map[string]scope{singleBackend.name: singleBackend}
-	for _, fn := range slices.AppendSeq(append(functions.Names(), role.AllFunctions), maps.Keys(grants)) {
+	for _, fn := range slices.AppendSeq(append(builtin.Names(), role.AllFunctions), maps.Keys(grants)) {
 		s := scopeOf(role.Role{Kind: role.Function, Names: []string{fn}, Grants: grants[fn]})
 		all[s.name] = s
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/jwt/v2"
 
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/internal/role"
+	"muster/internal/server/role"
 )
 
 // This file adds the exports and imports between the NATS accounts to their JWTs.

@@ -21,7 +21,7 @@ import (
 	"github.com/synadia-io/orbit.go/natscontext"
 
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/internal/role"
+	"muster/internal/server/role"
 	"muster/internal/textfile"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
-	"muster/cmd/muster/internal/role"
 	"muster/internal/network"
+	"muster/internal/server/role"
 	"muster/runtime/natstest"
 )
 

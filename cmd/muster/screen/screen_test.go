@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 )
 
 func TestTable(t *testing.T) {

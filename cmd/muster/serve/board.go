@@ -8,8 +8,8 @@ import (
 
 	"muster/cmd/muster/board"
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/functions"
 	"muster/cmd/muster/glance"
+	"muster/internal/server/builtin"
 )
 
 // startBoard serves the board (the web dashboard) at addr until stop is called, and prints its URL
@@ -20,7 +20,7 @@ func startBoard(addr cli.Address, dial func(...nats.Option) (*nats.Conn, error),
 		return func() {}, nil
 	}
 	const retryConnect = true // start even if NATS is unreachable
-	poller, err := glance.Open(dial, "muster board", functions.Values(), retryConnect)
+	poller, err := glance.Open(dial, "muster board", builtin.Values(), retryConnect)
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/internal/node"
+	"muster/internal/server/node"
 )
 
 // listenAddress is the value of --listen of `muster server`. Port is 0 if the flag gives only a host.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"muster/cmd/muster/internal/node"
+	"muster/internal/server/node"
 )
 
 // notifier tells systemd how the start of a unit with Type=notify is going; see sd_notify(3). Without

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/functions"
-	"muster/cmd/muster/internal/node"
 	"muster/internal/ctxtime"
+	"muster/internal/server/builtin"
+	"muster/internal/server/node"
 	"muster/runtime"
 )
 
@@ -25,7 +25,7 @@ func afterRestore(ctx context.Context, n *node.Node) (err error) {
 	}
 	defer func() { err = errors.Join(err, connection.CloseBus(bus, time.Second)) }()
 	id := rand.Text() // not the backup's ID, because the same backup may be restored again later
-	for _, fn := range functions.Serving(functions.Process{Bus: bus, Log: n.Log}, nil) {
+	for _, fn := range builtin.Serving(builtin.Process{Bus: bus, Log: n.Log}, nil) {
 		for deadline := time.Now().Add(afterRestoreTimeout); fn.AfterRestore != nil; {
 			// The first attempts fail until the bus has found the buckets.
 			err := fn.AfterRestore(ctx, id)

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/term"
 
-	"muster/cmd/muster/internal/backup"
+	"muster/internal/server/backup"
 )
 
 // openBackup reads and checks the backup that --restore names, which is standard input for "-". The

@@ -23,10 +23,10 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/functions"
 	"muster/functions/resolve/zone"
 	"muster/internal/ctxtime"
 	"muster/internal/gctune"
+	"muster/internal/server/builtin"
 	"muster/runtime"
 	"muster/runtime/otlp"
 )
@@ -89,7 +89,7 @@ func startProcess(ctx context.Context, options runtime.Options, c processConfig,
 		reg.MustRegister(c.dns)
 		log.Info("dns", "address", c.dns.Addr())
 	}
-	p.fns = functions.Serving(functions.Process{Bus: bus, Log: log, DNS: c.dns, Enrolled: c.nodeChecks != nil}, c.functions)
+	p.fns = builtin.Serving(builtin.Process{Bus: bus, Log: log, DNS: c.dns, Enrolled: c.nodeChecks != nil}, c.functions)
 	// Only a function that accepts triggers has the permission to count the dead letters.
 	if slices.ContainsFunc(p.fns, func(fn runtime.Function) bool { return fn.Triggerable() }) {
 		reg.MustRegister(deadTriggersCollector{bus.Conn()})

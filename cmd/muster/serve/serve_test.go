@@ -13,8 +13,8 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/edge"
-	"muster/cmd/muster/functions"
 	"muster/internal/network"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 )
 
@@ -103,6 +103,6 @@ var muster = clitest.Of[struct {
 	Up    Up           `cmd:""`
 	Call  call.Command `cmd:""`
 	Hive  edge.Hive    `cmd:""`
-}](kong.Vars(functions.Vars()))
+}](kong.Vars(builtin.Vars()))
 
 func TestMain(m *testing.M) { clitest.Main(m, nil) }

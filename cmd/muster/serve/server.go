@@ -9,10 +9,10 @@ import (
 	"syscall"
 
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/functions"
-	"muster/cmd/muster/internal/node"
-	"muster/cmd/muster/internal/pki"
 	"muster/functions/resolve/zone"
+	"muster/internal/server/builtin"
+	"muster/internal/server/node"
+	"muster/internal/server/pki"
 	"muster/runtime"
 )
 
@@ -129,7 +129,7 @@ func (c serverRun) nodeConfig(log *slog.Logger) (config node.Config, err error) 
 		c.ListenFlag.address.Host, c.ListenFlag.address.Port = c.Listen.Split()
 	}
 	config.Listen = c.ListenFlag.of(config.All[config.Self])
-	config.Streams = runtime.Topology(functions.Values(), len(config.All))
+	config.Streams = runtime.Topology(builtin.Values(), len(config.All))
 	return config, nil
 }
 

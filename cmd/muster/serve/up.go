@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/internal/node"
+	"muster/internal/server/node"
 	"muster/runtime"
 	"muster/runtime/disk"
 )

@@ -14,10 +14,10 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/functions"
 	"muster/cmd/muster/glance"
 	"muster/cmd/muster/screen"
 	"muster/internal/ctxtime"
+	"muster/internal/server/builtin"
 )
 
 // exitUnhealthy is the exit code when something needs attention or its state is unknown.
@@ -38,9 +38,9 @@ func (Command) Help() string {
 // Run polls once and prints the summary, or polls until ctx ends if --watch is set.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	// DialToAsk connects for plain requests, without JetStream. With --watch, Open keeps retrying
-	// if NATS is unreachable. functions.Values describes Muster's NATS services, each of which may
+	// if NATS is unreachable. builtin.Values describes Muster's NATS services, each of which may
 	// add a section to the summary.
-	poller, err := glance.Open(c.DialToAsk, "muster status", functions.Values(), c.Watch)
+	poller, err := glance.Open(c.DialToAsk, "muster status", builtin.Values(), c.Watch)
 	if err != nil {
 		return connection.DialFailed(err)
 	}

@@ -12,8 +12,8 @@ import (
 	"muster/cmd/muster/call"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
-	"muster/cmd/muster/functions"
 	"muster/cmd/muster/serve"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 )
 
@@ -80,6 +80,6 @@ var muster = clitest.Of[struct {
 	Serve serve.Command `cmd:""`
 	Call  call.Command  `cmd:""`
 	Watch Command       `cmd:""`
-}](kong.Vars(functions.Vars()))
+}](kong.Vars(builtin.Vars()))
 
 func TestMain(m *testing.M) { clitest.Main(m, nil) }

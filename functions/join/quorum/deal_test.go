@@ -16,7 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/join/quorum"
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 	"muster/wire"
 )
 

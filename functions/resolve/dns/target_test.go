@@ -13,7 +13,7 @@ import (
 	mdns "github.com/miekg/dns"
 	"pgregory.net/rapid"
 
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 	"muster/wire"
 )
 

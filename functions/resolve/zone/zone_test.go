@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/resolve/machine"
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 	"muster/wire"
 )
 

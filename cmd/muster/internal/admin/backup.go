@@ -12,9 +12,9 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/internal/backup"
-	"muster/cmd/muster/internal/users"
 	"muster/internal/flow"
+	"muster/internal/server/backup"
+	"muster/internal/server/users"
 	"muster/runtime/disk"
 )
 

@@ -12,10 +12,10 @@ import (
 	"strings"
 
 	"muster/cmd/muster/cli"
-	"muster/cmd/muster/internal/enrol"
 	"muster/cmd/muster/internal/prompt"
-	"muster/cmd/muster/internal/role"
-	"muster/cmd/muster/internal/users"
+	"muster/internal/server/enrol"
+	"muster/internal/server/role"
+	"muster/internal/server/users"
 	"muster/internal/textfile"
 	"muster/runtime/disk"
 )

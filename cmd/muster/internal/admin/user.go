@@ -16,10 +16,10 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/internal/enrol"
-	"muster/cmd/muster/internal/role"
-	"muster/cmd/muster/internal/users"
 	"muster/internal/custom"
+	"muster/internal/server/enrol"
+	"muster/internal/server/role"
+	"muster/internal/server/users"
 )
 
 // User holds the subcommands of `muster user`.

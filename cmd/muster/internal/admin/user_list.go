@@ -14,8 +14,8 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
-	"muster/cmd/muster/internal/users"
 	"muster/cmd/muster/screen"
+	"muster/internal/server/users"
 )
 
 type userList struct {

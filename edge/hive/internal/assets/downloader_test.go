@@ -19,7 +19,7 @@ import (
 
 	"muster/internal/agentconfig"
 	"muster/internal/ctxtime"
-	"muster/internal/slownet"
+	"muster/internal/testing/slownet"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/internal/agentconfig"
-	_ "muster/internal/fixedseed"
+	_ "muster/internal/testing/fixedseed"
 	"muster/wire"
 )
 

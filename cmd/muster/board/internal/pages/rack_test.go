@@ -5,13 +5,13 @@ import (
 	"slices"
 	"testing"
 
-	"muster/cmd/muster/functions"
+	"muster/internal/server/builtin"
 	"muster/runtime/spec"
 	"muster/wire"
 )
 
 func TestRack_StateMatchesTheOverview(t *testing.T) {
-	fns := functions.Values()
+	fns := builtin.Values()
 	section := fns[slices.IndexFunc(fns, func(fn spec.Function) bool { return fn.Name == wire.Join })].Glance
 	problems := []wire.SledProblem{{Problem: "no reply"}}
 	for _, status := range []wire.RackStatus{

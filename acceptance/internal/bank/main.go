@@ -1,6 +1,0 @@
-// Command bank serves the custom function of package banktest, for tests that kill its replicas.
-package main
-
-import "muster/internal/banktest"
-
-func main() { banktest.New().Main() }

@@ -1,0 +1,212 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/custom"
+	"muster/internal/flow"
+	"muster/internal/server/users"
+	"muster/runtime/server"
+	"muster/wire"
+)
+
+const requestTimeout = 10 * time.Second
+
+// Write writes a backup of the account that nc is connected to, while Muster keeps running. It
+// contains every change that was acknowledged before the call. directory is the zero value if the
+// servers are not run by `muster server`.
+func Write(ctx context.Context, out io.Writer, nc *nats.Conn, directory users.Page) (Summary, error) {
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(requestTimeout))
+	if err != nil {
+		return Summary{}, err
+	}
+	streams, err := listStreams(ctx, js)
+	if err != nil {
+		return Summary{}, err
+	}
+	compressor, _ := gzip.NewWriterLevel(out, gzip.BestSpeed) // the level is valid
+	w := &writer{js: js, encoder: json.NewEncoder(compressor), copied: map[string]uint64{}}
+	w.emit(record{Header: &Header{formatVersion, rand.Text(), time.Now().UTC(), directory.Pin}})
+	for _, u := range directory.Users {
+		if w.emit(record{User: &u}); u.Revoked == nil {
+			w.Users++
+		}
+	}
+	for _, s := range streams {
+		if err := w.copyStream(ctx, s); err != nil {
+			return Summary{}, fmt.Errorf("back up stream %s: %w", s.Config.Name, err)
+		}
+	}
+	w.emit(record{End: true})
+	return w.Summary, errors.Join(w.err, compressor.Close())
+}
+
+// copyFirst lists the streams whose messages refer to the contents of other streams, or are about
+// to change them. Streams are copied one after another, so whatever they refer to is then in the
+// backup too. The events streams come last; see copyStream.
+var copyFirst = []string{
+	wire.StreamTriggers, wire.BucketStream(wire.BucketApps), wire.BucketStream(wire.BucketRollouts), wire.BucketStream(wire.BucketRacks),
+	wire.BucketStream(wire.BucketWanted), // refers to files and secrets
+}
+
+// isMusters reports whether a stream belongs to Muster, and not to another application.
+func isMusters(stream string) bool {
+	return strings.HasPrefix(stream, wire.BucketStream("muster_")) || strings.HasPrefix(stream, "MUSTER_")
+}
+
+// listStreams returns Muster's streams in the order in which to copy them.
+func listStreams(ctx context.Context, js jetstream.JetStream) (all []*jetstream.StreamInfo, err error) {
+	// The list of names includes streams without a leader, so that a backup never silently lacks one.
+	names := js.StreamNames(ctx)
+	for name := range names.Name() {
+		if !isMusters(name) || err != nil {
+			continue
+		}
+		var s jetstream.Stream
+		if s, err = js.Stream(ctx, name); err != nil {
+			err = fmt.Errorf("open stream %s: %w", name, err)
+		} else {
+			all = append(all, s.CachedInfo())
+		}
+	}
+	if names.Err() != nil {
+		return nil, fmt.Errorf("list the streams: %w", names.Err())
+	}
+	if err == nil && len(all) == 0 {
+		err = errors.New("these servers hold none of Muster's streams; check the context")
+	}
+	rank := func(s *jetstream.StreamInfo) int {
+		if i := slices.Index(copyFirst, s.Config.Name); i >= 0 {
+			return i
+		} else if custom.IsEventStream(s.Config.Name) {
+			return len(copyFirst) + 1
+		}
+		return len(copyFirst)
+	}
+	slices.SortStableFunc(all, func(a, b *jetstream.StreamInfo) int { return cmp.Compare(rank(a), rank(b)) })
+	return all, err
+}
+
+type writer struct {
+	Summary
+	js      jetstream.JetStream
+	encoder *json.Encoder
+	err     error             // the first error of encoder
+	copied  map[string]uint64 // the last sequence of each stream that has been copied
+}
+
+func (w *writer) emit(r record) {
+	if w.err == nil {
+		w.err = w.encoder.Encode(r)
+	}
+}
+
+// copyStream copies one stream. atStart is its info from the start of the backup.
+func (w *writer) copyStream(ctx context.Context, atStart *jetstream.StreamInfo) error {
+	name := atStart.Config.Name
+	stream, err := w.js.Stream(ctx, name)
+	if err != nil {
+		return err
+	}
+	config, last := stream.CachedInfo().Config, stream.CachedInfo().State.LastSeq
+	w.emit(record{Stream: &config})
+	visit := func(m *message, header nats.Header) error {
+		last = max(last, m.Seq)
+		if source, seq := sourceOf(header); custom.IsEventStream(name) && m.Seq > atStart.State.LastSeq && seq > w.copied[source] {
+			return nil // the event's change was made after its bucket was copied
+		}
+		w.emit(record{Message: m})
+		w.Messages++
+		return w.err
+	}
+	if config.Retention == jetstream.LimitsPolicy {
+		err = (&streamReader{js: w.js, stream: stream, visit: visit}).run(ctx)
+	} else { // a consumer would take the messages of a work queue
+		err = w.getEach(ctx, name, last, visit)
+	}
+	w.emit(record{LastSeq: &last})
+	w.copied[name] = last
+	w.Streams++
+	return cmp.Or(err, w.err)
+}
+
+// sourceOf returns the stream and the sequence from which an event was copied.
+func sourceOf(header nats.Header) (stream string, seq uint64) {
+	if fields := strings.Fields(header.Get(wire.HeaderStreamSource)); len(fields) >= 2 {
+		seq, _ = strconv.ParseUint(fields[1], 10, 64)
+		return fields[0], seq
+	}
+	return "", 0
+}
+
+// getEach visits a stream's messages up to last, with one request for each.
+func (w *writer) getEach(ctx context.Context, stream string, last uint64, visit func(*message, nats.Header) error) error {
+	for seq := uint64(0); ; {
+		m, err := nextMessage(ctx, w.js.Conn(), stream, seq)
+		if err != nil || m == nil || m.Seq > last {
+			return err
+		}
+		if err := visit(m, nil); err != nil {
+			return err
+		}
+		seq = m.Seq
+	}
+}
+
+// nextMessage asks a stream's leader for the first message after seq. It returns nil if there is none.
+func nextMessage(ctx context.Context, nc *nats.Conn, stream string, seq uint64) (*message, error) {
+	ctx, cancel := flow.WithSilence(ctx, nc, requestTimeout)
+	defer cancel()
+	var got server.Got
+	switch err := requestJSON(ctx, nc, wire.APIMessageGet(stream), server.Get{NextFor: ">", Seq: seq + 1}, &got); {
+	case err != nil:
+		return nil, cmp.Or(context.Cause(ctx), err)
+	case got.Error == nil:
+		return (*message)(&got.Message), nil
+	case got.Error.ErrorCode == server.CodeNoMessage:
+		return nil, nil //nolint:nilnil // see above
+	}
+	return nil, got.Error
+}
+
+func requestJSON[In, Out any](ctx context.Context, nc *nats.Conn, subject string, body In, reply *Out) error {
+	data, err := json.Marshal(body)
+	if err != nil {
+		return err
+	}
+	m, err := nc.RequestWithContext(ctx, subject, data)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(m.Data, reply)
+}
+
+// encodeHeader returns a header in NATS wire format, or nil if it is empty.
+func encodeHeader(h nats.Header) []byte {
+	if len(h) == 0 {
+		return nil
+	}
+	b := bytes.NewBufferString("NATS/1.0\r\n")
+	for name, values := range h {
+		for _, value := range values {
+			b.WriteString(name + ": " + value + "\r\n")
+		}
+	}
+	b.WriteString("\r\n")
+	return b.Bytes()
+}
