@@ -141,24 +141,24 @@ func TestGlance_AtABrokenFleet(t *testing.T) {
 		replica.waitBoardText("&lt;b&gt;disk full")
 
 		watch := launch(t, append(status, "--watch", "-o", "json")...)
-		sees := func(what string, ok func(p glance.Picture) bool) {
+		sees := func(what string, ok func(p glance.Summary) bool) {
 			t.Helper()
 			natstest.Eventually(t, startLimit, what, func() bool {
-				var p glance.Picture
+				var p glance.Summary
 				all := slices.Collect(strings.Lines(watch.out.String()))
 				return len(all) > 0 && json.Unmarshal([]byte(all[len(all)-1]), &p) == nil && ok(p)
 			})
 		}
-		sees("--watch has the hives first", func(p glance.Picture) bool { return p.Sections[0].Trouble() == "1000 silent, 1 out of sync" })
+		sees("--watch has the hives first", func(p glance.Summary) bool { return p.Sections[0].Trouble() == "1000 silent, 1 out of sync" })
 		s.Stop()
-		sees("--watch is blind, and keeps what it saw", func(p glance.Picture) bool {
+		sees("--watch is blind, and keeps what it saw", func(p glance.Summary) bool {
 			return p.Blind != nil && p.Grade == glance.Unknown && len(p.Sections[0].Findings) > 0
 		})
 		replica.waitBoardText("Status unknown since")
 		waitStatusOutput(t, status, 5)
 		replica.signal(syscall.SIGKILL)
 		s.Up()
-		sees("--watch sees again, and misses the replica", func(p glance.Picture) bool { return strings.HasSuffix(p.Sections[0].Trouble(), "not served") })
+		sees("--watch sees again, and misses the replica", func(p glance.Summary) bool { return strings.HasSuffix(p.Sections[0].Trouble(), "not served") })
 		watch.signal(syscall.SIGINT)
 		if code := watch.waitExit(startLimit); code != 0 {
 			t.Errorf("--watch ends with %d", code)

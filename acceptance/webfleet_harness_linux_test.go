@@ -224,14 +224,14 @@ func (f *webFleet) waitFindings(want ...string) (output string) {
 		cmd := newProgram(f.t, "status", "--nats", f.url, "-o", "json")
 		_ = cmd.cmd.Run() // the exit code is checked below
 		output = cmd.out.String()
-		var summary glance.Picture
+		var summary glance.Summary
 		if json.Unmarshal([]byte(output), &summary) != nil {
 			return false
 		}
 		var got []string
 		for _, section := range summary.Sections {
 			for _, finding := range section.Findings {
-				if finding.Grade == spec.Wrong {
+				if finding.Grade == spec.Faulty {
 					got = append(got, finding.Name)
 				}
 			}

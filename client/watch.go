@@ -187,7 +187,7 @@ func (w *Watcher) watchKey(l *link.Link) {
 	for w.ctx.Err() == nil {
 		ctx, restart := context.WithCancel(w.ctx)
 		overdue := time.AfterFunc(refreshTimeout, restart)
-		watch.Follow(ctx, l, wire.BucketResolved, w.service, func(s watch.Sight) {
+		watch.Follow(ctx, l, wire.BucketResolved, w.service, func(s watch.Observation) {
 			if s.Revision.Absent() {
 				overdue.Stop()
 			} else {
@@ -224,7 +224,7 @@ func (w *Watcher) fingerprint() string {
 
 // update records a new revision of the key, or the error that prevents reading the key. The
 // previous backends are retained unless the revision holds a valid result.
-func (w *Watcher) update(s watch.Sight) {
+func (w *Watcher) update(s watch.Observation) {
 	now, last := time.Now(), w.state.Load()
 	next := &watchState{resolved: last.resolved, ttl: last.ttl, receivedAt: now, stored: last.stored}
 	switch {

@@ -261,7 +261,7 @@ func (w *world) awaitDeadLetter(subject string, code wire.Code, message string) 
 // replay does what `muster dead replay` does.
 func (w *world) replay(m *jetstream.RawStreamMsg) {
 	w.t.Helper()
-	_, err := w.js.PublishMsg(w.t.Context(), runtime.Revived(m.Subject, m.Header, m.Data))
+	_, err := w.js.PublishMsg(w.t.Context(), runtime.FromDeadLetter(m.Subject, m.Header, m.Data))
 	must(w.t, err)
 	s, err := w.js.Stream(w.t.Context(), wire.StreamDead)
 	must(w.t, err)

@@ -25,29 +25,29 @@ import (
 // Types that describe a function (a stateless service on NATS) and types for reading buckets. A
 // trigger is an asynchronous request, queued in a stream.
 type (
-	Function        = spec.Function    // a service: its ops and the resources it uses
-	Op              = spec.Op          // one operation of a function
-	Request[In any] = spec.Request[In] // a decoded request, as passed to a handler
-	Use             = spec.Use         // a function's access to a key-value bucket
-	Key             = spec.Key         // a function's access to a single key
-	Ask             = spec.Ask         // an op of another function that a function calls
-	Worker          = spec.Worker      // a reconcile loop over the records of a bucket
-	Attempt         = spec.Attempt     // the input of one step of a Worker
-	Progress        = spec.Progress    // the result of one step of a Worker
-	Gauge           = spec.Gauge       // a metric that is computed on each scrape
-	Check           = spec.Check       // the result of one readiness check
-	BucketSpec      = spec.BucketSpec  // the definition of a key-value bucket
-	StreamSpec      = spec.StreamSpec  // the definition of a JetStream stream
-	Permissions     = spec.Permissions // the subjects that a NATS user needs
-	Border          = spec.Border      // the subjects that cross the NATS account boundary
-	Schemas         = spec.Schemas     // the JSON Schemas of a function
-	OpSchemas       = spec.OpSchemas   // the JSON Schemas of one op
-	Recent[V any]   = spec.Recent[V]   // a small cache of recently computed values
-	Appender        = payload.Appender // a reply that encodes itself as JSON
-	Sight           = watch.Sight      // one observation of a watched key
-	News            = watch.News       // a set of changed names, with a wake-up channel
-	Mirror[T any]   = watch.Mirror[T]  // an in-memory copy of a bucket (not a JetStream mirror)
-	Item[T any]     = watch.Item[T]    // one key of a Mirror
+	Function        = spec.Function        // a service: its ops and the resources it uses
+	Op              = spec.Op              // one operation of a function
+	Request[In any] = spec.Request[In]     // a decoded request, as passed to a handler
+	Use             = spec.Use             // a function's access to a key-value bucket
+	Key             = spec.Key             // a function's access to a single key
+	Ask             = spec.Ask             // an op of another function that a function calls
+	Worker          = spec.Worker          // a reconcile loop over the records of a bucket
+	Attempt         = spec.Attempt         // the input of one step of a Worker
+	Progress        = spec.Progress        // the result of one step of a Worker
+	Gauge           = spec.Gauge           // a metric that is computed on each scrape
+	Check           = spec.Check           // the result of one readiness check
+	BucketSpec      = spec.BucketSpec      // the definition of a key-value bucket
+	StreamSpec      = spec.StreamSpec      // the definition of a JetStream stream
+	Permissions     = spec.Permissions     // the subjects that a NATS user needs
+	AccountBoundary = spec.AccountBoundary // the subjects that cross the NATS account boundary
+	Schemas         = spec.Schemas         // the JSON Schemas of a function
+	OpSchemas       = spec.OpSchemas       // the JSON Schemas of one op
+	Recent[V any]   = spec.Recent[V]       // a small cache of recently computed values
+	Appender        = payload.Appender     // a reply that encodes itself as JSON
+	Observation     = watch.Observation    // one observation of a watched key
+	ChangeSet       = watch.ChangeSet      // a set of changed names, with a wake-up channel
+	Mirror[T any]   = watch.Mirror[T]      // an in-memory copy of a bucket (not a JetStream mirror)
+	Item[T any]     = watch.Item[T]        // one key of a Mirror
 )
 
 // The definitions of Muster's buckets and streams. A hive is a managed host. A rack is a group of
@@ -116,10 +116,12 @@ func TriggerPermissions(fns []Function, inbox string) Permissions {
 // [spec.DeadPermissions].
 func DeadPermissions(inbox string) Permissions { return spec.DeadPermissions(inbox) }
 
-// BorderOf returns the subjects that the clients' NATS account must import from the functions'
+// AccountBoundaryOf returns the subjects that the clients' NATS account must import from the functions'
 // account. inside and outside hold the permissions of the functions and of the clients. See
-// [spec.BorderOf].
-func BorderOf(inside, outside []Permissions) Border { return spec.BorderOf(inside, outside) }
+// [spec.AccountBoundaryOf].
+func AccountBoundaryOf(inside, outside []Permissions) AccountBoundary {
+	return spec.AccountBoundaryOf(inside, outside)
+}
 
 // CheckPage validates the pagination fields of a list request and returns the page size. names is
 // the number of dot-separated tokens in each listed key. See [spec.CheckPage].
@@ -147,8 +149,8 @@ func URL(url string) func(...nats.Option) (*nats.Conn, error) { return link.URL(
 // ErrNotPermitted means that the NATS user lacks permission to read a key.
 var ErrNotPermitted = watch.ErrNotPermitted
 
-// NewNews returns an empty [News] set.
-func NewNews() *News { return watch.NewNews() }
+// NewChangeSet returns an empty [ChangeSet] set.
+func NewChangeSet() *ChangeSet { return watch.NewChangeSet() }
 
 // NewMirror returns an in-memory copy of a bucket, which stays empty until its Run method is
 // called. parse decodes a value; a panic in parse is treated as a parse error. A group is the set
@@ -189,11 +191,11 @@ func DecodeEvent(header map[string][]string, body []byte) (event.Event, error) {
 	return trigger.DecodeEvent(header, body)
 }
 
-// Revived converts a dead letter back to the original trigger, for replay. See [trigger.Revived].
-func Revived(subject string, header nats.Header, data []byte) *nats.Msg {
-	return trigger.Revived(subject, header, data)
+// FromDeadLetter converts a dead letter back to the original trigger, for replay. See [trigger.FromDeadLetter].
+func FromDeadLetter(subject string, header nats.Header, data []byte) *nats.Msg {
+	return trigger.FromDeadLetter(subject, header, data)
 }
 
-// Chair is a leader election among the replicas (processes) that serve a function. See
+// Election is a leader election among the replicas (processes) that serve a function. See
 // [leader.Election].
-type Chair = leader.Election
+type Election = leader.Election

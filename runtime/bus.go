@@ -123,7 +123,7 @@ func (b *Bus) Close(ctx context.Context) error { return b.link.Close(ctx) }
 // Follow watches one key until ctx is done. It calls observe with the current revision at the
 // start, after each change and after each reconnect, and with an error when the key becomes
 // unreadable. See [watch.Follow].
-func (b *Bus) Follow(ctx context.Context, bucket, key string, observe func(Sight)) {
+func (b *Bus) Follow(ctx context.Context, bucket, key string, observe func(Observation)) {
 	watch.Follow(ctx, b.link, bucket, key, observe)
 }
 
@@ -153,11 +153,11 @@ func (b *Bus) PutAfter(ctx context.Context, bucket, key string, value []byte, tt
 // connectionChanged is called on every connect and disconnect. It schedules a recheck of all
 // buckets, streams and consumers, and after a connect sends the deferred replies.
 func (b *Bus) connectionChanged(connected bool) {
-	b.account.Look() // Look starts a poll and does not wait for it
+	b.account.Poll() // Look starts a poll and does not wait for it
 	b.servedMu.Lock()
 	for _, s := range b.served {
 		for _, q := range s.queues {
-			q.Look()
+			q.Poll()
 		}
 	}
 	for _, refresh := range b.refreshers {
@@ -201,7 +201,7 @@ func (b *Bus) checkTriggers(function string) (checks []Check) {
 func (b *Bus) Work(ctx context.Context, w Worker, panics *atomic.Uint64) {
 	worker := queue.NewWorker(b.link, b.Bucket(w.Bucket), w, panics)
 	b.servedMu.Lock()
-	b.refreshers = append(b.refreshers, worker.Durable.Look)
+	b.refreshers = append(b.refreshers, worker.Durable.Poll)
 	b.servedMu.Unlock()
 	worker.Run(ctx)
 }

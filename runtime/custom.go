@@ -34,7 +34,7 @@ func (b *Bus) Provision(ctx context.Context, function string, withBucket bool) e
 			_, err = b.link.JS.CreateConsumer(ctx, wire.StreamTriggers, config)
 		}
 		if err != nil && !errors.Is(err, jetstream.ErrConsumerExists) {
-			return server.Refuses("consumer "+config.Durable, err)
+			return server.AsUnavailable("consumer "+config.Durable, err)
 		}
 	}
 	return nil
@@ -47,7 +47,7 @@ func (b *Bus) DeleteConsumers(ctx context.Context, function string) error {
 	for _, queue := range []string{function, custom.Jobs(function)} {
 		durable := wire.DurableTriggers(queue)
 		if err := b.link.JS.DeleteConsumer(ctx, wire.StreamTriggers, durable); err != nil && !errors.Is(err, jetstream.ErrConsumerNotFound) {
-			return server.Refuses("consumer "+durable, err)
+			return server.AsUnavailable("consumer "+durable, err)
 		}
 	}
 	return nil

@@ -123,7 +123,7 @@ func (b *Bus) maySubscribe(ctx context.Context, pattern string) (bool, error) {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer b.link.Tries(wire.APIUserInfo, func() { cancel(ErrNotPermitted) })() // for a user that Muster did not create
+	defer b.link.ExpectDenied(wire.APIUserInfo, func() { cancel(ErrNotPermitted) })() // for a user that Muster did not create
 	var user server.User
 	if err := b.link.Ask(ctx, wire.APIUserInfo, nil, &user); err != nil {
 		return false, cmp.Or(context.Cause(ctx), err)

@@ -23,7 +23,7 @@ import (
 // preferred writer, so that replicas rarely conflict in compare-and-set writes to a key. NATS
 // delivers each request to a random subscription of the queue group, so the preferred writer
 // subscribes to each mutating op (operation) hundreds of times. Replicas exchange heartbeats
-// (holder.Sign), from which package holder elects the preferred writer and computes its number of
+// (holder.Heartbeat), from which package holder elects the preferred writer and computes its number of
 // extra subscriptions. subscriptionBudget may lower that number.
 //
 // All extra subscriptions feed one channel. One goroutine, dispatch, passes their messages to the
@@ -84,10 +84,10 @@ func newExtraSubscriptions(s *Service) *extraSubscriptions {
 // heartbeat subject, run tries again after deniedRetryDelay. It drains all extra subscriptions
 // before each such pause and before it returns.
 func (e *extraSubscriptions) run(ctx context.Context) {
-	l, subject := e.service.bus.link, wire.Signs(e.service.path) // the NATS connection, and the heartbeat subject
+	l, subject := e.service.bus.link, wire.HeartbeatSubject(e.service.path) // the NATS connection, and the heartbeat subject
 	// Tries registers a callback for permission errors on the subject; the deferred call removes
 	// it.
-	defer l.Tries(subject, func() { syncx.Signal(e.denied) })()
+	defer l.ExpectDenied(subject, func() { syncx.Signal(e.denied) })()
 	warned := false
 	for ctx.Err() == nil {
 		heartbeats := make(chan *nats.Msg, 1024)
@@ -124,19 +124,19 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 	// election is an immutable value, whose methods return its next state. l.Changes counts
 	// connects and disconnects.
 	election, connection, overloads, preferred := holder.New(nuid.Next(), now()), l.Changes.Load(), e.overloads.Load(), false
-	publish := func(s holder.Sign) {
+	publish := func(s holder.Heartbeat) {
 		if data, err := json.Marshal(s); err == nil {
 			_ = l.NC.Publish(subject, data) // heartbeats are periodic, so a loss is harmless
 		}
 	}
 	receive := func(m *nats.Msg) {
-		var s holder.Sign
+		var s holder.Heartbeat
 		// A message that a consumer was told to deliver here has another subject.
 		if m.Subject == subject && json.Unmarshal(m.Data, &s) == nil {
-			election = election.Hear(s, now())
+			election = election.Receive(s, now())
 		}
 	}
-	defer func() { publish(election.Bye()) }() // announce that this replica is leaving
+	defer func() { publish(election.FinalHeartbeat()) }() // announce that this replica is leaving
 	disconnected := l.NC.StatusChanged(nats.RECONNECTING)
 	defer l.NC.RemoveStatusListener(disconnected)
 	wait := time.NewTimer(0)
@@ -162,13 +162,13 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 			continue
 		}
 		if current := l.Changes.Load(); current != connection { // reconnected
-			election, connection = election.Linked(now()), current // Linked forgets all other replicas
+			election, connection = election.Reconnected(now()), current // Linked forgets all other replicas
 		}
 		if n := e.overloads.Load(); n != overloads {
 			election, overloads = election.Busy(now()), n // an overloaded preferred writer sheds its extra subscriptions
 		}
-		var decision holder.Do
-		election, decision = election.Look(now()) // runs the election
+		var decision holder.Actions
+		election, decision = election.Tick(now()) // runs the election
 		if decision.Say != nil {                  // a heartbeat is due
 			publish(*decision.Say)
 			if decision.Say.Holds != preferred { // Holds: this replica is the preferred writer
@@ -186,13 +186,13 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 		// Helps is false while another replica takes nearly all writes. Pause fetching triggers
 		// then, because their writes would conflict with that replica's.
 		e.setPreferred(decision.Helps)
-		wait.Reset(pulse.InStep(decision.Wait)) // aligned with other timers, to save wake-ups
+		wait.Reset(pulse.Align(decision.Wait)) // aligned with other timers, to save wake-ups
 	}
 }
 
 // setPreferred resumes (true) or pauses (false) this replica's triggers and background writes.
 func (e *extraSubscriptions) setPreferred(preferred bool) {
-	e.service.triggers.Rest(!preferred)
+	e.service.triggers.SetPaused(!preferred)
 	if notify := e.service.fn.Preferred; notify != nil {
 		notify(preferred)
 	}

@@ -148,7 +148,7 @@ func newStore(log store.Log) *store.Store[tally] {
 
 // request returns the origin of a change that has a request id.
 func request(key, id, body string) store.Origin {
-	return store.Origin{RequestID: id, MemoKey: wire.MemoKey("set", []string{key}, id), Digest: body}
+	return store.Origin{RequestID: id, MemoKey: wire.IdempotencyKey("set", []string{key}, id), Digest: body}
 }
 
 // history reads every stored revision of a key, including delete markers.

@@ -19,7 +19,7 @@ import (
 // follower records the observations of a watched key.
 type follower struct {
 	mu           sync.Mutex
-	observations []runtime.Sight
+	observations []runtime.Observation
 	stop         context.CancelFunc
 	ended        chan struct{}
 }
@@ -32,7 +32,7 @@ func follow(t *testing.T, bus *runtime.Bus, key string, beforeRecord func()) *fo
 	f := &follower{stop: cancel, ended: make(chan struct{})}
 	go func() {
 		defer close(f.ended)
-		bus.Follow(ctx, testBucket.Name, key, func(s runtime.Sight) {
+		bus.Follow(ctx, testBucket.Name, key, func(s runtime.Observation) {
 			if beforeRecord != nil {
 				beforeRecord()
 			}
@@ -50,16 +50,16 @@ func (f *follower) end() {
 	<-f.ended
 }
 
-func (f *follower) all() []runtime.Sight {
+func (f *follower) all() []runtime.Observation {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return append([]runtime.Sight(nil), f.observations...)
+	return append([]runtime.Observation(nil), f.observations...)
 }
 
-func (f *follower) last() (s runtime.Sight, seen bool) {
+func (f *follower) last() (s runtime.Observation, seen bool) {
 	all := f.all()
 	if len(all) == 0 {
-		return runtime.Sight{}, false
+		return runtime.Observation{}, false
 	}
 	return all[len(all)-1], true
 }

@@ -41,7 +41,7 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 		// Added marks a function or bucket that Muster's first release did not have. A NATS user
 		// that was generated for that release may be denied access to the bucket (Barred). The
 		// bucket's check then passes anyway.
-		optionalAndDenied := func(use Use) bool { return (fn.Added || use.Added) && b.Bucket(use.Bucket).Barred() }
+		optionalAndDenied := func(use Use) bool { return (fn.Added || use.Added) && b.Bucket(use.Bucket).Forbidden() }
 		for _, use := range fn.Buckets {
 			c := b.Bucket(use.Bucket).Check()
 			c.OK = c.OK || optionalAndDenied(use)

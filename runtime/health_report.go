@@ -32,7 +32,7 @@ func (b *Bus) serveReports() error {
 	// A NATS user created for an older release may be denied this subscription. /readyz already
 	// lists the missing permission, so Tries marks the denial as expected, which keeps it out of
 	// the log.
-	b.link.Tries(subject, func() {})
+	b.link.ExpectDenied(subject, func() {})
 	var reply []byte
 	var builtAt time.Time
 	_, err := b.link.NC.Subscribe(subject, func(m *nats.Msg) {

@@ -32,7 +32,7 @@ func (c *leaderHistory) campaign(t *testing.T, name string, log *runtime.Bucket)
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		runtime.Chair{Log: log, Key: "chair", Name: name, Say: slog.New(slog.DiscardHandler)}.Hold(ctx, func(ctx context.Context, held func() bool) {
+		runtime.Election{Log: log, Key: "chair", Name: name, Say: slog.New(slog.DiscardHandler)}.Hold(ctx, func(ctx context.Context, held func() bool) {
 			if c.once {
 				defer cancel()
 			}

@@ -101,7 +101,7 @@ func TestMirrorKnowsThatItLagsBehind(t *testing.T) {
 		var since time.Time
 		natstest.Eventually(t, soon, "the mirror knows that it lags behind", func() bool {
 			var why error
-			since, why = m.Doubt(time.Now())
+			since, why = m.Stale(time.Now())
 			return strings.Contains(fmt.Sprint(why), "lags behind")
 		})
 		if since.After(changed.Add(time.Second)) {

@@ -61,7 +61,7 @@ func runMirrorWith(t *testing.T, bus *runtime.Bus, keeps func(group string) bool
 }
 
 func isStale(m *runtime.Mirror[string]) bool {
-	_, err := m.Doubt(time.Now())
+	_, err := m.Stale(time.Now())
 	return err != nil
 }
 
@@ -114,7 +114,7 @@ func (m *mirror) forbidValue(t *testing.T, key, value string) (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
-			_, before := m.Doubt(time.Now())
+			_, before := m.Stale(time.Now())
 			if got := text(m.Mirror, key); got == value && before == nil && !isStale(m.Mirror) {
 				t.Errorf("the mirror claims to be up to date but has %s = %q", key, value)
 				return
@@ -219,7 +219,7 @@ func TestMirrorKnowsThatItIsBlind(t *testing.T) {
 				began := time.Now()
 				fault(l.proxy, true)
 				m.awaitStale(t, soon)
-				if since, _ := m.Doubt(time.Now()); since.Before(began.Add(-soon)) || since.After(time.Now()) {
+				if since, _ := m.Stale(time.Now()); since.Before(began.Add(-soon)) || since.After(time.Now()) {
 					t.Errorf("unsure since %v before the fault", began.Sub(since))
 				}
 				m.put(t, "key", "new")

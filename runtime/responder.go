@@ -47,7 +47,7 @@ func (r triggerResponder) fail(x *exchange, e *wire.Error) {
 
 // owned is false once the ack deadline may have passed and JetStream may have redelivered the
 // trigger.
-func (r triggerResponder) owned() bool       { return r.Held() }
+func (r triggerResponder) owned() bool       { return r.Owned() }
 func (r triggerResponder) release(*exchange) {}
 
 // requestResponder sends the outcome of a request to the caller's reply subject.

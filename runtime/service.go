@@ -165,7 +165,7 @@ func (s *Service) startTriggers(reg prometheus.Registerer) {
 	b.register(s)
 	s.extraSubs = newExtraSubscriptions(s)
 	// After a stall, treat requests as old until the queue of extraSubs has drained too.
-	b.link.Pulse.Awaits(s.extraSubs.barrier)
+	b.link.Pulse.AddQueue(s.extraSubs.barrier)
 	b.link.Work.Go(s.extraSubs.dispatch)
 	s.workers.Go(func() { s.extraSubs.run(b.link.Feeding) })
 	if !s.fn.Custom {
@@ -225,10 +225,10 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 	if s.fn.Acts(op) {
 		arrived = s.bus.link.Pulse.Sent(arrived)
 	}
-	// An exchange is one invocation of the handler. spec.Spelled normalizes the case of header
+	// An exchange is one invocation of the handler. spec.CanonicalHeaders normalizes the case of header
 	// names.
 	x := &exchange{service: s, path: s.path, responder: requestResponder{}, op: op, metrics: m, in: spec.Inbound{
-		Subject: subject, Reply: reply, Data: data, Header: spec.Spelled(header), Arrived: arrived,
+		Subject: subject, Reply: reply, Data: data, Header: spec.CanonicalHeaders(header), Arrived: arrived,
 	}}
 	x.startSpan()
 	size := int64(len(x.in.Data))
@@ -271,7 +271,7 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 			s.deadlines.endBy(end.Add(-min(stopMargin, time.Until(end)/4))) // caps the deadline of every request
 		}
 	}
-	b.link.EndFeeds() // stops watches and workers; workers requeue unfinished items
+	b.link.StopFeeds() // stops watches and workers; workers requeue unfinished items
 	for _, s := range services {
 		s.workers.Wait()
 	}

@@ -40,7 +40,7 @@ func TestStatusHeaderOfARecord_IsNoWordOfTheServers(t *testing.T) {
 						view(t, s, "other")
 					}
 				}
-				if _, why := m.Doubt(time.Now()); why != nil || f.wasDisconnected() {
+				if _, why := m.Stale(time.Now()); why != nil || f.wasDisconnected() {
 					t.Errorf("in doubt: %v", why)
 				}
 			})

@@ -215,9 +215,9 @@ func otherBody(t *testing.T, p *bucketFixture, key string) {
 func otherSubject(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	for i, from := range []store.Origin{
-		{MemoKey: wire.MemoKey("set", []string{key, "x"}, "id"), Digest: "body"},
-		{MemoKey: wire.MemoKey("set", []string{key, "y"}, "id"), Digest: "body"},
-		{MemoKey: wire.MemoKey("create", []string{key, "x"}, "id"), Digest: "other body"},
+		{MemoKey: wire.IdempotencyKey("set", []string{key, "x"}, "id"), Digest: "body"},
+		{MemoKey: wire.IdempotencyKey("set", []string{key, "y"}, "id"), Digest: "body"},
+		{MemoKey: wire.IdempotencyKey("create", []string{key, "x"}, "id"), Digest: "other body"},
 	} {
 		wantChanged(t, update(t, s, key, from, add("a")), tally{"a": i + 1})
 	}
@@ -343,8 +343,8 @@ func TestMemoIsOutOfTheWay(t *testing.T) {
 			m, err := r.stream.GetLastMsgForSubject(within(t), r.subject(memo))
 			if err != nil {
 				t.Errorf("the memo %s: %v", memo, err)
-			} else if ttl := m.Header.Get(jetstream.MsgTTLHeader); ttl != store.MemoTTL.String() {
-				t.Errorf("the memo %s is stored with TTL %q, want %v", memo, ttl, store.MemoTTL)
+			} else if ttl := m.Header.Get(jetstream.MsgTTLHeader); ttl != store.IdempotencyTTL.String() {
+				t.Errorf("the memo %s is stored with TTL %q, want %v", memo, ttl, store.IdempotencyTTL)
 			}
 		}
 		kv := keyValue(t, r.nc, testBucket.Name)

@@ -47,7 +47,7 @@ func lostAnswer(t *testing.T, p *bucketFixture, key string) {
 		s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 			revision, err := pass()
 			if lose--; err == nil && lose >= 0 {
-				return 0, store.ErrUnsure
+				return 0, store.ErrUnacknowledged
 			}
 			return revision, err
 		}})
@@ -65,7 +65,7 @@ func lostRequest(t *testing.T, p *bucketFixture, key string) {
 		lose := 3
 		s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 			if lose--; lose >= 0 {
-				return 0, store.ErrUnsure
+				return 0, store.ErrUnacknowledged
 			}
 			return pass()
 		}})
@@ -82,7 +82,7 @@ func lateCopy(t *testing.T, p *bucketFixture, key string) {
 		s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 			if late == nil {
 				late = pass
-				return 0, store.ErrUnsure
+				return 0, store.ErrUnacknowledged
 			}
 			if _, err := late(); err != nil {
 				t.Errorf("the late copy was refused: %v", err)
@@ -108,7 +108,7 @@ func lostAnswerNewer(t *testing.T, p *bucketFixture, key string) {
 			}
 			lose = false
 			update(t, rival, key, store.Origin{}, add("rival"))
-			return 0, store.ErrUnsure
+			return 0, store.ErrUnacknowledged
 		}})
 		r := update(t, s, key, from, add("a"))
 		wantChanged(t, r, tally{"a": 1})
@@ -129,7 +129,7 @@ func lostRequestNewer(t *testing.T, p *bucketFixture, key string) {
 			}
 			lose = false
 			update(t, rival, key, store.Origin{}, add("rival"))
-			return 0, store.ErrUnsure
+			return 0, store.ErrUnacknowledged
 		}})
 		wantChanged(t, update(t, s, key, from, add("a")), tally{"a": 1, "rival": 1})
 		wantWrites(t, p.replicas[1], key, 0, 2)
@@ -145,7 +145,7 @@ func purgeHides(t *testing.T, p *bucketFixture, key string) {
 			if lose {
 				lose = false
 				p.remove(t, key, true)
-				return 0, store.ErrUnsure
+				return 0, store.ErrUnacknowledged
 			}
 			return revision, err
 		}})
@@ -173,7 +173,7 @@ func cannotLook(t *testing.T, p *bucketFixture, key string) {
 			onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 				revision, err := pass()
 				if blind {
-					return 0, store.ErrUnsure
+					return 0, store.ErrUnacknowledged
 				}
 				return revision, err
 			},
@@ -222,7 +222,7 @@ func lostMemo(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 		revision, err := pass()
 		if lose--; lose >= 0 {
-			return 0, store.ErrUnsure
+			return 0, store.ErrUnacknowledged
 		}
 		return revision, err
 	}})
@@ -242,7 +242,7 @@ func TestStoreNeverAnswered(t *testing.T) {
 			m := store.NewMemory(testBucket.Name)
 			s := newStore(&tap{Log: m, onWrite: func([]store.Entry, func() (uint64, error)) (uint64, error) {
 				<-time.After(100 * time.Millisecond)
-				return 0, store.ErrUnsure
+				return 0, store.ErrUnacknowledged
 			}})
 			began := time.Now()
 			_, err := s.Update(within(t), key, from, add("a"))

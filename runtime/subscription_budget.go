@@ -61,7 +61,7 @@ func (b *subscriptionBudget) limit(measured func()) int {
 	connection := b.link.Changes.Load()
 	if b.connection != connection {
 		if !b.measuring && time.Now().After(b.retryAt) {
-			b.measuring = b.link.Hear(func(ctx context.Context) { b.measure(ctx, connection); measured() })
+			b.measuring = b.link.StartFeed(func(ctx context.Context) { b.measure(ctx, connection); measured() })
 		}
 		return 0
 	}

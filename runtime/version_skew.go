@@ -32,7 +32,7 @@ type olderReplicas map[string]int
 func (s *Service) watchOlder(ctx context.Context) {
 	var denied atomic.Bool
 	// Set denied if the server denies permission for the ping subject.
-	defer s.bus.link.Tries(wire.Ping(s.fn.Name), func() { denied.Store(true) })()
+	defer s.bus.link.ExpectDenied(wire.Ping(s.fn.Name), func() { denied.Store(true) })()
 	// All polls share one subscription, because each subscribe or unsubscribe invalidates the
 	// server's cache of subject matches.
 	inbox := s.bus.link.NC.NewInbox() + "."

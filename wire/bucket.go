@@ -43,22 +43,22 @@ const (
 	kvSubjectPrefix = "$KV."
 	kvStreamPrefix  = "KV_"
 
-	// idempotencyPrefix begins the keys of idempotency records; see [MemoKey]. [SubnetKey] and
+	// idempotencyPrefix begins the keys of idempotency records; see [IdempotencyKey]. [SubnetKey] and
 	// [KeyGap] use it too, because the NATS users that write a bucket may already write keys with
 	// this prefix, and because keys with several tokens produce no events.
 	idempotencyPrefix = "_req."
 )
 
-// MemoKey returns the key of an idempotency record: _req.<op>[.<id>…].<request id>. The record
+// IdempotencyKey returns the key of an idempotency record: _req.<op>[.<id>…].<request id>. The record
 // stores the outcome of a request that had a [HeaderRequestID], so that a retry gets the same
 // reply. op is the operation, and ids are the names that follow it in the request's subject, such
 // as a hive's name.
-func MemoKey(op string, ids []string, requestID string) string {
+func IdempotencyKey(op string, ids []string, requestID string) string {
 	return idempotencyPrefix + strings.Join(append(append([]string{op}, ids...), requestID), ".")
 }
 
-// MemoSubjects returns the wildcard subject that matches all idempotency records of a bucket.
-func MemoSubjects(bucket string) string { return KeySubject(bucket, idempotencyPrefix+">") }
+// IdempotencySubjects returns the wildcard subject that matches all idempotency records of a bucket.
+func IdempotencySubjects(bucket string) string { return KeySubject(bucket, idempotencyPrefix+">") }
 
 // SubnetKey returns the key in [BucketRacks] that records which rack last claimed a subnet.
 func SubnetKey(subnet string) string {

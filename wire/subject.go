@@ -54,12 +54,12 @@ func FunctionSubjects(function string) string { return root + "." + function + "
 // The wildcards stand for the sled's part and serial number.
 func SledSubjects(op string) string { return root + "." + Sled + ".*.*." + op }
 
-// Signs returns the subject on which the replicas of a function exchange heartbeats. It cannot
+// HeartbeatSubject returns the subject on which the replicas of a function exchange heartbeats. It cannot
 // collide with an op, because no op's name begins with an underscore.
-func Signs(function string) string { return Subject(function, heartbeatToken) }
+func HeartbeatSubject(function string) string { return Subject(function, heartbeatToken) }
 
-// IsSigns reports whether subject is the heartbeat subject of any function; see [Signs].
-func IsSigns(subject string) bool {
+// IsHeartbeatSubject reports whether subject is the heartbeat subject of any function; see [HeartbeatSubject].
+func IsHeartbeatSubject(subject string) bool {
 	return strings.HasSuffix(subject, "."+heartbeatToken) && strings.HasPrefix(subject, root+".")
 }
 
@@ -92,7 +92,7 @@ func CallSubject(s string) string {
 func Service(function string) string { return namePrefix + function }
 
 // IsRequest reports whether subject is one of Muster's own and its messages are not stored in a
-// stream. That is true of requests, and also of heartbeats ([Signs]).
+// stream. That is true of requests, and also of heartbeats ([HeartbeatSubject]).
 func IsRequest(subject string) bool {
 	rest, isMuster := strings.CutPrefix(subject, root+".")
 	kind, _, _ := strings.Cut(rest, ".")

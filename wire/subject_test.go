@@ -10,24 +10,24 @@ import (
 
 func TestSubjects_AreThoseOfTheContract(t *testing.T) {
 	for got, want := range map[string]string{
-		wire.Subject(wire.Declare, "set", "h1", "atlas"):   "muster.declare.set.h1.atlas",
-		wire.Subject(wire.Declare, "list"):                 "muster.declare.list",
-		wire.Subject(wire.Join, "start", "r2"):             "muster.join.start.r2",
-		wire.Subject(wire.Resolve, "lookup", "mgs"):        "muster.resolve.lookup.mgs",
-		wire.RequestSubjects(wire.Declare, "set", 2):       "muster.declare.set.>",
-		wire.RequestSubjects(wire.Declare, "list", 0):      "muster.declare.list",
-		wire.FunctionSubjects(wire.Declare):                "muster.declare.>",
-		wire.Service(wire.Declare):                         "muster-declare",
-		wire.QueueGroup(wire.Declare):                      "declare",
-		wire.SchemaID(wire.Declare, "set", "request"):      "muster.declare.set.request.v1",
-		wire.CallSubject("declare.view.h1"):                "muster.declare.view.h1",
-		wire.CallSubject("muster.declare.view.h1"):         "muster.declare.view.h1",
-		wire.KeySubject(wire.BucketWanted, "h1"):           "$KV.muster_wanted.h1",
-		wire.BucketSubjects(wire.BucketWanted):             "$KV.muster_wanted.>",
-		wire.RecordSubjects(wire.BucketReported, 1):        "$KV.muster_reported.*",
-		wire.BucketStream(wire.BucketWanted):               "KV_muster_wanted",
-		wire.EventSource(wire.BucketWanted):                "/muster/muster_wanted",
-		wire.MemoKey("set", []string{"h1", "atlas"}, "r1"): "_req.set.h1.atlas.r1",
+		wire.Subject(wire.Declare, "set", "h1", "atlas"):          "muster.declare.set.h1.atlas",
+		wire.Subject(wire.Declare, "list"):                        "muster.declare.list",
+		wire.Subject(wire.Join, "start", "r2"):                    "muster.join.start.r2",
+		wire.Subject(wire.Resolve, "lookup", "mgs"):               "muster.resolve.lookup.mgs",
+		wire.RequestSubjects(wire.Declare, "set", 2):              "muster.declare.set.>",
+		wire.RequestSubjects(wire.Declare, "list", 0):             "muster.declare.list",
+		wire.FunctionSubjects(wire.Declare):                       "muster.declare.>",
+		wire.Service(wire.Declare):                                "muster-declare",
+		wire.QueueGroup(wire.Declare):                             "declare",
+		wire.SchemaID(wire.Declare, "set", "request"):             "muster.declare.set.request.v1",
+		wire.CallSubject("declare.view.h1"):                       "muster.declare.view.h1",
+		wire.CallSubject("muster.declare.view.h1"):                "muster.declare.view.h1",
+		wire.KeySubject(wire.BucketWanted, "h1"):                  "$KV.muster_wanted.h1",
+		wire.BucketSubjects(wire.BucketWanted):                    "$KV.muster_wanted.>",
+		wire.RecordSubjects(wire.BucketReported, 1):               "$KV.muster_reported.*",
+		wire.BucketStream(wire.BucketWanted):                      "KV_muster_wanted",
+		wire.EventSource(wire.BucketWanted):                       "/muster/muster_wanted",
+		wire.IdempotencyKey("set", []string{"h1", "atlas"}, "r1"): "_req.set.h1.atlas.r1",
 	} {
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)
@@ -88,7 +88,7 @@ func TestSubject_IDsComeBack(t *testing.T) {
 }
 
 func TestSubject_KeysComeBack(t *testing.T) {
-	for _, key := range []string{"h1", "913-0000019.2FAKE003", wire.MemoKey("set", []string{"h1", "a"}, "r1")} {
+	for _, key := range []string{"h1", "913-0000019.2FAKE003", wire.IdempotencyKey("set", []string{"h1", "a"}, "r1")} {
 		if got := wire.SubjectKey(wire.BucketWanted, wire.KeySubject(wire.BucketWanted, key)); got != key {
 			t.Errorf("key %q comes back as %q", key, got)
 		}
@@ -101,7 +101,7 @@ func TestMemoKey_IsOnlyItsOwn(t *testing.T) {
 	for _, op := range []string{"set", "create", "apply"} {
 		for _, ids := range [][]string{{"h1"}, {"h1", "a"}, {"a", "h1"}, {"h1", "r1"}} {
 			for _, id := range []string{"r1", "r2", "_", "h1"} {
-				key := wire.MemoKey(op, ids, id)
+				key := wire.IdempotencyKey(op, ids, id)
 				what := strings.Join(append(append([]string{op}, ids...), id), " ")
 				if other, taken := seen[key]; taken {
 					t.Errorf("%q is the memo of %s and of %s", key, what, other)

@@ -80,8 +80,8 @@ func TriggerID(source, id string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// TriggerMemoKey returns the bucket key of the idempotency record that stores a trigger's outcome.
-// It cannot collide with the [MemoKey] of an ordinary request, because request ids contain no "=".
-func TriggerMemoKey(op string, ids []string, triggerID string) string {
-	return MemoKey(op, ids, "="+triggerID)
+// TriggerIdempotencyKey returns the bucket key of the idempotency record that stores a trigger's outcome.
+// It cannot collide with the [IdempotencyKey] of an ordinary request, because request ids contain no "=".
+func TriggerIdempotencyKey(op string, ids []string, triggerID string) string {
+	return IdempotencyKey(op, ids, "="+triggerID)
 }

@@ -191,7 +191,7 @@ func (c deadReplay) replay(ctx context.Context, js jetstream.JetStream, s jetstr
 }
 
 // republishAndDelete publishes the dead letter m again as the original trigger, which
-// runtime.Revived reconstructs, and then deletes m from s. If the command is interrupted between
+// runtime.FromDeadLetter reconstructs, and then deletes m from s. If the command is interrupted between
 // the two steps, the next replay of m uses the same message ID, so the trigger stream discards it
 // if it arrives within the duplicate window. The ID includes the creation time of s, because
 // sequences restart when a stream is recreated.
@@ -199,7 +199,7 @@ func republishAndDelete(ctx context.Context, js jetstream.JetStream, s jetstream
 	ctx, cancel := context.WithTimeout(ctx, deadRequestTimeout)
 	defer cancel()
 	id := "dead-" + strconv.FormatInt(s.CachedInfo().Created.UnixNano(), 36) + "-" + strconv.FormatUint(m.Sequence, 10)
-	if _, err := js.PublishMsg(ctx, runtime.Revived(m.Subject, m.Header, m.Data), jetstream.WithMsgID(id)); err != nil {
+	if _, err := js.PublishMsg(ctx, runtime.FromDeadLetter(m.Subject, m.Header, m.Data), jetstream.WithMsgID(id)); err != nil {
 		return err
 	}
 	if err := s.DeleteMsg(ctx, m.Sequence); err != nil && !errors.Is(err, jetstream.ErrMsgNotFound) && !errors.Is(err, jetstream.ErrMsgDeleteUnsuccessful) {

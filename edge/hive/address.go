@@ -56,7 +56,7 @@ func (h *Hive) setAddress(host string) {
 // hive. A paused agent is restarted when it is resumed, and one with a change in progress is examined
 // again when that has finished.
 func (h *Hive) restartIfMoved(a *agent) {
-	if h.runner != nil && a.running && a.change == nil && a.state != wire.Paused && h.runner.Moved(a.name, a.config) {
+	if h.runner != nil && a.running && a.change == nil && a.state != wire.Paused && h.runner.AddressChanged(a.name, a.config) {
 		h.Log.Info("the agent needs a restart because the hive's address has changed", "agent", a.name, "address", h.address)
 		a.appliedConfig = "" // the process matches no config
 		h.plan.updateBackend(a)

@@ -92,7 +92,7 @@ func TestBackend_IsUpOnlyOnceRegistered(t *testing.T) {
 
 func TestBackend_UnknownAgentIsDeregistered(t *testing.T) {
 	s := serving(t)
-	s.now = s.now.Add(3*LookEvery + checkTimeout + time.Second)
+	s.now = s.now.Add(3*CheckInterval + checkTimeout + time.Second)
 	if l := s.entry(); l.State != wire.StateUnknown || s.agents["a"].wantRegistered {
 		t.Errorf("without a recent check it is %s, and serves: %t", l.State, s.agents["a"].wantRegistered)
 	}

@@ -26,7 +26,7 @@ func (h *Hive) watchForDuplicate(ctx context.Context) {
 	h.reports.watchTimer = timer
 	h.tasks.Go(func() {
 		defer timer.Stop()
-		h.Bus.Follow(ctx, wire.BucketReported, h.Name, func(s runtime.Sight) {
+		h.Bus.Follow(ctx, wire.BucketReported, h.Name, func(s runtime.Observation) {
 			var r reportOrigin
 			if json.Unmarshal(s.Revision.Value, &r) == nil {
 				h.post(ctx, func() { h.checkForDuplicate(r, s.Revision.Time) })

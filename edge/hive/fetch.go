@@ -56,7 +56,7 @@ func (h *Hive) stage(ctx context.Context, name, config string, running agentconf
 
 // findProgram returns an error if a valid config needs a new process, and its program cannot be executed.
 func (h *Hive) findProgram(ctx context.Context, name, config string, running agentconfig.Spec) error {
-	if h.runner.Keeps(name, config) {
+	if h.runner.WouldKeep(name, config) {
 		return nil
 	}
 	spec, _ := parseConfig(config)
@@ -70,7 +70,7 @@ func (h *Hive) findProgram(ctx context.Context, name, config string, running age
 // while the agent was stopped or because they were deleted or damaged. bring fetches them first, unless
 // mayFetch is false because the download of a newer config is in progress. running means that the agent
 // has a process, and hasRun that it has had one on this hive.
-func (h *Hive) bring(ctx context.Context, order runner.Order, mayFetch, running, hasRun bool) error {
+func (h *Hive) bring(ctx context.Context, order runner.Request, mayFetch, running, hasRun bool) error {
 	spec, _ := parseConfig(order.Config)
 	cache := h.runner.Assets(order.Agent)
 	starts := h.Config.Run && order.State == wire.Up && spec.Command != nil
@@ -79,7 +79,7 @@ func (h *Hive) bring(ctx context.Context, order runner.Order, mayFetch, running,
 	}
 	switch {
 	case !mayFetch || !starts:
-	case !order.Unwell && h.runner.Keeps(order.Agent, order.Config):
+	case !order.Unwell && h.runner.WouldKeep(order.Agent, order.Config):
 		// The next start may have no network. The agent's health checks wait for this, so be brief.
 		verifyCtx, cancel := context.WithTimeout(ctx, time.Second)
 		cache.VerifySecrets(verifyCtx, spec, h.source)
@@ -97,7 +97,7 @@ func (h *Hive) bring(ctx context.Context, order runner.Order, mayFetch, running,
 			return err
 		}
 	}
-	return h.runner.Bring(ctx, order)
+	return h.runner.Apply(ctx, order)
 }
 
 // serveLogs answers requests for agents' logs until ctx is done.

@@ -18,8 +18,8 @@ import (
 // pass between them make the hive apply the state again, which restarts the agent. This code
 // performs no I/O; the hive's event loop runs the checks.
 
-// LookEvery is the default interval between health checks of an agent (--check-every).
-const LookEvery = 5 * time.Second
+// CheckInterval is the default interval between health checks of an agent (--check-every).
+const CheckInterval = 5 * time.Second
 
 const (
 	maxConcurrentChecks = 8
@@ -151,7 +151,7 @@ func (s *checkScheduler) dueChecks(now time.Time) (due []*agent, next time.Time)
 	return due, time.Time{}
 }
 
-// finishCheck records the result of a check: nil if it passed, a [hook.No] if it failed, and any
+// finishCheck records the result of a check: nil if it passed, a [hook.CheckFailure] if it failed, and any
 // other error if it was inconclusive. reapply is true if the agent's state must be applied again.
 func (p *plan) finishCheck(name string, result error, now time.Time) (reapply bool) {
 	a := p.agents[name]
@@ -187,7 +187,7 @@ func (p *plan) evaluateCheck(a *agent, result error, now time.Time) (reapply boo
 		p.scheduleReport(now)
 	}
 	a.checkedAt = now
-	_, failed := errors.AsType[hook.No](result)
+	_, failed := errors.AsType[hook.CheckFailure](result)
 	switch {
 	case result == nil:
 		a.passedAt, a.failedChecks, a.inconclusiveChecks, a.checkError, a.graceUntil, a.recoveries, a.lastExit = now, 0, 0, "", time.Time{}, 0, ""

@@ -16,7 +16,7 @@ import (
 )
 
 // checkResults maps a letter to a check result: y for passed, n for failed, ? for inconclusive.
-var checkResults = map[rune]error{'y': nil, 'n': hook.No("ill"), '?': errors.New("silence")}
+var checkResults = map[rune]error{'y': nil, 'n': hook.CheckFailure("ill"), '?': errors.New("silence")}
 
 // scenario is a plan that uses the runner and has one agent, "a", together with a fake clock.
 type scenario struct {
@@ -26,7 +26,7 @@ type scenario struct {
 
 func runnerPlan() *plan {
 	p := newPlan()
-	p.hasRunner, p.runsConfigs, p.interval = true, true, LookEvery
+	p.hasRunner, p.runsConfigs, p.interval = true, true, CheckInterval
 	p.restoreOffline(nil)
 	return p
 }
@@ -71,7 +71,7 @@ func (s *scenario) applyDue() (applied string) {
 func (s *scenario) runChecks(letters string) (reapply bool) {
 	for _, letter := range letters {
 		a := s.checkQueue[0]
-		s.now = slices.MaxFunc([]time.Time{a.checkDue, a.checkedAt.Add(LookEvery + LookEvery/20)}, time.Time.Compare)
+		s.now = slices.MaxFunc([]time.Time{a.checkDue, a.checkedAt.Add(CheckInterval + CheckInterval/20)}, time.Time.Compare)
 		s.dueChecks(s.now)
 		if reapply = s.finishCheck("a", checkResults[letter], s.now); a.wantRegistered {
 			s.leaseConfirmed(a, true, s.now)
@@ -111,7 +111,7 @@ func TestLook_SlowStartersGetTwiceAsLongEachTime(t *testing.T) {
 		began := s.now
 		for !s.runChecks("n") {
 		}
-		if took := s.now.Sub(began); took < grace+LookEvery || took > grace+3*LookEvery {
+		if took := s.now.Sub(began); took < grace+CheckInterval || took > grace+3*CheckInterval {
 			t.Errorf("given up after %v, want two looks after %v", took, grace)
 		}
 		s.applyDue()
@@ -218,7 +218,7 @@ func TestLook_Property(t *testing.T) {
 				t.Fatalf("at once: %v", quick)
 			}
 			for name, line := range p.report(now).Agents {
-				if line.State != wire.StateUnknown && now.Sub(yes[name]) > 3*LookEvery+checkTimeout {
+				if line.State != wire.StateUnknown && now.Sub(yes[name]) > 3*CheckInterval+checkTimeout {
 					t.Fatalf("%s is %s by a yes of %v at %v", name, line.State, yes[name], now)
 				}
 				if a := p.agents[name]; a.wantRegistered && (!a.running || a.desiredState != "" && a.desiredState != wire.Up) {

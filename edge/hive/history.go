@@ -103,7 +103,7 @@ func (h *Hive) readHistory(ctx context.Context, from uint64) (past pastRevision,
 	errFound := errors.New("found") // stops the reader after the first entry
 	// A Hearing is an ephemeral consumer. It passes each message to Take, and fails if the server
 	// sends nothing for the duration of Silence. BucketWanted holds the declarations.
-	reader := watch.Hearing{
+	reader := watch.Consumer{
 		Kind: "watch", Stream: wire.BucketStream(wire.BucketWanted), Filter: wire.KeySubject(wire.BucketWanted, h.Name),
 		Policy: jetstream.DeliverByStartSequencePolicy, From: from, Silence: historyTimeout,
 		Take: func(m *nats.Msg, meta *nats.MsgMetadata) error {

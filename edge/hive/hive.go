@@ -46,7 +46,7 @@ type Config struct {
 	Output   io.Writer // receives the output of OnChange; nil for stderr. If it blocks, commands block too
 
 	Check        string        // shell command that health-checks an agent; "" for none
-	LookEvery    time.Duration // interval between health checks (--check-every); 0 for the default, [LookEvery]
+	LookEvery    time.Duration // interval between health checks (--check-every); 0 for the default, [CheckInterval]
 	Store        string        // the hive's data directory; required if Run, Demo or OfflineStart is set
 	Run          bool          // run the commands in agents' configs as processes, instead of OnChange and Check
 	Demo         bool          // run placeholders for agents without a command (Linux only); stop all agents on Close
@@ -77,7 +77,7 @@ func Function(name string) runtime.Function {
 			{Function: wire.File, Subject: wire.Subject(wire.File, "fetch", name, "*", "*"), Added: true},
 			{Function: wire.Secret, Subject: wire.Subject(wire.Secret, "fetch", name, "*", "*"), Added: true},
 		},
-		Hears: []spec.Hear{{Subject: wire.HiveLogs(name, "*"), Replies: wire.HiveReply(name, "*")}},
+		Hears: []spec.Subscription{{Subject: wire.HiveLogs(name, "*"), Replies: wire.HiveReply(name, "*")}},
 	}
 }
 
@@ -94,7 +94,7 @@ type Hive struct {
 	plan      *plan
 	store     *localStore       // nil without Config.Store
 	runner    *runner.Runner    // nil unless the hive runs agents as its own processes
-	found     []runner.Found    // agents left by an earlier hive process
+	found     []runner.Adopted  // agents left by an earlier hive process
 	duplicate duplicateDetector // detects another process that runs under this hive's name
 	reports   reportState
 
@@ -135,7 +135,7 @@ func Open(c Config) (*Hive, error) {
 			return nil, errors.Join(err, h.Close())
 		}
 	}
-	h.plan.hasRunner, h.plan.hasCheckCommand, h.plan.interval = h.runner != nil, c.Check != "", cmp.Or(c.LookEvery, LookEvery)
+	h.plan.hasRunner, h.plan.hasCheckCommand, h.plan.interval = h.runner != nil, c.Check != "", cmp.Or(c.LookEvery, CheckInterval)
 	h.plan.runsConfigs, h.plan.verifiesHistory = c.Run, true
 	// cannotRun is the error to report for an agent whose config has a command that nothing would
 	// run.

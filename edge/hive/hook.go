@@ -69,7 +69,7 @@ func (h *Hive) hookEnv(a *agent) []string {
 	return []string{revisionVar + "=" + strconv.FormatUint(a.dataRevision, 10), "MUSTER_ADDRESS=" + h.address}
 }
 
-// runCheck runs the --check command. It returns nil if the check passed, a [hook.No] if it failed,
+// runCheck runs the --check command. It returns nil if the check passed, a [hook.CheckFailure] if it failed,
 // and any other error, as after a timeout, if it was inconclusive.
 func runCheck(ctx context.Context, c hook.Command) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
@@ -87,7 +87,7 @@ func runCheck(ctx context.Context, c hook.Command) error {
 func (h *Hive) stopOrphans(ctx context.Context) {
 	if h.Check != "" && h.Check != h.OnChange {
 		for _, o := range hook.Orphans(owner(h.Name, h.Check)) {
-			h.tasks.Go(o.End) // End sends SIGTERM, later SIGKILL, and waits for the exit
+			h.tasks.Go(o.Stop) // End sends SIGTERM, later SIGKILL, and waits for the exit
 		}
 	}
 	orphans := map[string][]hook.Orphan{} // by agent; an agent can have orphans from several earlier hive processes
@@ -106,7 +106,7 @@ func (h *Hive) stopOrphans(ctx context.Context) {
 		// ends.
 		h.runChange(ctx, h.plan.inheritChange(agent, oldestRevision, h.now()), func(context.Context) string {
 			for _, o := range commands {
-				o.End()
+				o.Stop()
 			}
 			return ""
 		})

@@ -32,7 +32,7 @@ func (h *Hive) Run(ctx context.Context) {
 	defer h.shutdown()
 	var exits <-chan string
 	if h.runner != nil {
-		exits = h.runner.Ends() // names of agents whose process has exited unexpectedly
+		exits = h.runner.Exits() // names of agents whose process has exited unexpectedly
 		h.adoptAgents(ctx)
 	} else {
 		h.stopOrphans(ctx) // hook commands that an earlier hive process left running
@@ -110,7 +110,7 @@ func (h *Hive) shutdown() {
 
 // watchBuckets loads the previous hive process's last report, and then watches the declaration.
 // Bus.Follow watches one key until ctx is done, and passes each update to the callback as a
-// [runtime.Sight].
+// [runtime.Observation].
 func (h *Hive) watchBuckets(ctx context.Context) {
 	last, permitted := h.readLastReport(ctx)
 	h.post(ctx, func() {
@@ -122,7 +122,7 @@ func (h *Hive) watchBuckets(ctx context.Context) {
 		// it overwrites.
 		h.reports.nextAt = h.now().Add(maxReportDelay / 4)
 	})
-	h.Bus.Follow(ctx, wire.BucketWanted, h.Name, func(s runtime.Sight) {
+	h.Bus.Follow(ctx, wire.BucketWanted, h.Name, func(s runtime.Observation) {
 		local := h.localAddress()
 		h.post(ctx, func() {
 			h.learnAddress(local)
@@ -140,7 +140,7 @@ func (h *Hive) watchBuckets(ctx context.Context) {
 
 // applyUpdate passes an update from the watch on the declaration to the plan. It reports whether
 // the plan accepted a declaration or its removal.
-func (c Config) applyUpdate(p *plan, update runtime.Sight) bool {
+func (c Config) applyUpdate(p *plan, update runtime.Observation) bool {
 	switch {
 	case update.Blind != nil: // the watch is disconnected
 		c.Log.Warn("cannot read the declaration; leaving agents unchanged", "cause", update.Blind)
@@ -208,7 +208,7 @@ func (h *Hive) adoptAgents(ctx context.Context) {
 		if f.Stopping {
 			h.Log.Info("resuming a stop that an earlier process of this hive began", "agent", f.Agent)
 			h.runChange(ctx, h.plan.inheritChange(f.Agent, f.Revision, h.now()), func(ctx context.Context) string {
-				return textOf(h.runner.Bring(ctx, runner.Order{Agent: f.Agent, State: wire.Offline})) // Bring applies a state
+				return textOf(h.runner.Apply(ctx, runner.Request{Agent: f.Agent, State: wire.Offline})) // Bring applies a state
 			})
 		}
 		h.handleExit(f.Agent)
@@ -233,7 +233,7 @@ func (h *Hive) reconcile(ctx context.Context, now time.Time) time.Time {
 	for _, act := range started {
 		h.Log.Info("changing agent", "agent", act.agent, "state", act.state)
 		a := p.agents[act.agent]
-		order, env := runner.Order{Agent: a.name, State: act.state, Config: a.change.config, Revision: a.dataRevision, Unwell: a.unhealthy}, h.hookEnv(a)
+		order, env := runner.Request{Agent: a.name, State: act.state, Config: a.change.config, Revision: a.dataRevision, Unwell: a.unhealthy}, h.hookEnv(a)
 		mayFetch, running, hasRun := a.fetching == "" && !a.awaitsAssets, a.running, a.incidents.HasRun
 		h.runChange(ctx, act, func(ctx context.Context) string {
 			if h.runner != nil {
@@ -268,7 +268,7 @@ func (h *Hive) runChange(ctx context.Context, a action, work func(context.Contex
 			}
 			if h.runner != nil {
 				// Runs is true if the agent has a process, and Looks if health checks apply to it.
-				h.plan.setProcessInfo(a.agent, h.runner.Runs(a.agent), h.runner.Looks(a.agent))
+				h.plan.setProcessInfo(a.agent, h.runner.Running(a.agent), h.runner.HasCommand(a.agent))
 				h.collectNotices()
 				defer h.handleExit(a.agent)
 			}
@@ -286,7 +286,7 @@ func (h *Hive) handleExit(name string) {
 	if a := h.plan.agents[name]; a == nil || a.change != nil {
 		return
 	}
-	if end := h.runner.Ended(name); end != nil {
+	if end := h.runner.TakeExit(name); end != nil {
 		h.Log.Warn("agent exited", "agent", name, "cause", end.Why)
 		h.plan.processExited(name, end.Why, end.Ran, h.now()) // Ran is how long the process ran
 	}
@@ -318,7 +318,7 @@ func (h *Hive) runChecks(ctx context.Context, now time.Time) time.Time {
 			defer stop()
 			var err error
 			if h.runner != nil {
-				err = h.runner.Look(workCtx, expected.agent, expected.state) // Look is the health check
+				err = h.runner.Check(workCtx, expected.agent, expected.state) // Look is the health check
 			} else {
 				err = runCheck(workCtx, commandFor(h.Check, h.Name, expected, config, env...))
 			}

@@ -85,14 +85,14 @@ func TestPlan_NeverActsOnSilence(t *testing.T) {
 			if err := p.setDeclaration(9, []byte(record)); err == nil {
 				t.Errorf("%s: no error", name)
 			}
-			config.applyUpdate(p, runtime.Sight{Revision: store.Revision{Key: "h", Revision: 9, Value: []byte(record)}})
+			config.applyUpdate(p, runtime.Observation{Revision: store.Revision{Key: "h", Revision: 9, Value: []byte(record)}})
 			check(name)
 		}
-		config.applyUpdate(p, runtime.Sight{Blind: errors.New("not connected")})
+		config.applyUpdate(p, runtime.Observation{Blind: errors.New("not connected")})
 		check("a blind watch")
-		config.applyUpdate(p, runtime.Sight{Revision: store.Revision{Key: "h"}})
+		config.applyUpdate(p, runtime.Observation{Revision: store.Revision{Key: "h"}})
 		check("no declaration")
-		config.applyUpdate(p, runtime.Sight{Revision: store.Revision{Key: "h", Revision: 9, Marker: true}})
+		config.applyUpdate(p, runtime.Observation{Revision: store.Revision{Key: "h", Revision: 9, Marker: true}})
 		check("a deleted declaration")
 	}
 }

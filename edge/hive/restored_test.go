@@ -138,7 +138,7 @@ func TestRestored_IgnoresOldRemoval(t *testing.T) {
 	mustDeclare(t, p, 9, "a:up")
 	for _, revision := range []uint64{5, 10} {
 		removal := wire.Revision{Revision: revision, Marker: true, Header: map[string][]string{wire.HeaderCEType: {wire.EventHiveDeclared}}}
-		if applied := c.applyUpdate(p, runtime.Sight{Revision: removal}); applied != (revision > 9) {
+		if applied := c.applyUpdate(p, runtime.Observation{Revision: removal}); applied != (revision > 9) {
 			t.Errorf("removal at revision %d: applied %t", revision, applied)
 		}
 	}

@@ -14,7 +14,7 @@ func TestSchedule_ChecksDecayToTheUsualInterval(t *testing.T) {
 	for age := time.Duration(0); age < time.Minute; age = s.now.Sub(healthy) {
 		s.report(s.now)
 		wait := s.checkQueue[0].checkDue.Sub(s.now)
-		if want := min(max(age/2, minInterval), LookEvery); wait < want || wait > want+want/20 {
+		if want := min(max(age/2, minInterval), CheckInterval); wait < want || wait > want+want/20 {
 			t.Fatalf("after %v the next check is in %v, want %v", age, wait, want)
 		}
 		s.now = s.now.Add(wait)
@@ -42,7 +42,7 @@ func TestSchedule_ReportsDecayToTheUsualInterval(t *testing.T) {
 func TestSchedule_DoesNotHastenARestart(t *testing.T) {
 	s := newScenario(t)
 	s.runChecks("yn")
-	if wait := s.checkQueue[0].checkDue.Sub(s.now); wait < LookEvery {
+	if wait := s.checkQueue[0].checkDue.Sub(s.now); wait < CheckInterval {
 		t.Errorf("the deciding check is in %v", wait)
 	}
 }

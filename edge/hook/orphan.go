@@ -65,9 +65,9 @@ func isRunning(id process.ID) bool {
 // Getenv returns a variable from the command's environment, or "" if it is not set.
 func (o Orphan) Getenv(name string) string { return o.leader.Env.Get(name) }
 
-// End stops the command. It sends SIGTERM to the command's process group and waits for the group to
+// Stop stops the command. It sends SIGTERM to the command's process group and waits for the group to
 // exit, sending SIGKILL if that takes longer than defaultGrace.
-func (o Orphan) End() {
+func (o Orphan) Stop() {
 	if isRunning(o.leader.ID) && syscall.Kill(-o.leader.PID, syscall.SIGTERM) == nil {
 		process.WaitOrKillGroup(o.leader.PID, time.Now().Add(defaultGrace))
 	}

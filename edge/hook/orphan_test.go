@@ -73,13 +73,13 @@ func TestOrphans_AreThoseUnderWayOfADeadProcess(t *testing.T) {
 	}
 	stranger := found[0]
 	stranger.leader.Started = 1
-	stranger.End()
+	stranger.Stop()
 	select {
 	case <-ended:
 		t.Error("a stranger with its number was ended")
 	default:
 	}
-	found[0].End()
+	found[0].Stop()
 	<-ended
 	if left := Orphans(owner); len(left) != 0 {
 		t.Errorf("left are %v", left)

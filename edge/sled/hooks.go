@@ -200,7 +200,7 @@ func (h *hookRunner) stopOrphans(log *slog.Logger, owner string) {
 		defer h.execMu.Unlock()
 		for _, o := range orphans {
 			log.Warn("terminating a hook command left running by a previous process of this sled", "rack", o.Getenv("MUSTER_RACK_ID"))
-			o.End()
+			o.Stop()
 		}
 	})
 }

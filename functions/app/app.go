@@ -71,7 +71,7 @@ func New(deps Deps) runtime.Function {
 			{Bucket: spec.Wanted, Index: true}, {Bucket: spec.Labels, Index: true}, {Bucket: spec.Reported, Index: true},
 		},
 		Asks: asks, Tasks: []func(context.Context){f.run, f.evictIdleFleet}, Preferred: f.preferred.Store,
-		Glance:       &spec.Glance{Title: "apps", More: "muster app list", Ops: []string{"list", "status"}, Optional: true, Look: summarize},
+		Glance:       &spec.StatusSection{Title: "apps", More: "muster app list", Ops: []string{"list", "status"}, Optional: true, Look: summarize},
 		Gauges:       []spec.Gauge{f.stateGauge()},
 		AfterRestore: f.pauseAll,
 		Ops: []runtime.Op{
@@ -125,10 +125,10 @@ func (f *function) update(ctx context.Context, name string, origin store.Origin,
 
 // change is like update, and also returns the resulting app.
 func (f *function) change(ctx context.Context, name string, origin store.Origin, change func(*machine.App, machine.Caller) error) (wire.AppChanged, *machine.App, error) {
-	result, err := f.records.UpdateAlone(ctx, name, origin, func(a *machine.App, _ store.Position) (store.Verdict, error) {
+	result, err := f.records.UpdateAlone(ctx, name, origin, func(a *machine.App, _ store.Position) (store.Decision, error) {
 		before := a.Encode()
 		err := change(a, machine.Caller{By: origin.By, Now: f.now()})
-		return store.Verdict{Changed: !bytes.Equal(a.Encode(), before)}, err
+		return store.Decision{Changed: !bytes.Equal(a.Encode(), before)}, err
 	})
 	if err != nil {
 		return wire.AppChanged{}, nil, err

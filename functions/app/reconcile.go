@@ -206,12 +206,12 @@ func (f *function) save(ctx context.Context, e entry, next *machine.App) error {
 	if next != nil && bytes.Equal(next.Encode(), e.app.Encode()) {
 		return nil
 	}
-	result, err := f.records.UpdateAlone(ctx, e.name, store.Origin{}, func(a *machine.App, at store.Position) (store.Verdict, error) {
+	result, err := f.records.UpdateAlone(ctx, e.name, store.Origin{}, func(a *machine.App, at store.Position) (store.Decision, error) {
 		if at.Revision != e.revision || next == nil {
-			return store.Verdict{Removed: at.Revision == e.revision}, nil
+			return store.Decision{Removed: at.Revision == e.revision}, nil
 		}
 		*a = *next
-		return store.Verdict{Changed: true}, nil
+		return store.Decision{Changed: true}, nil
 	})
 	if result.Changed && next != nil && len(next.Changes) > 0 && !next.ChangedAt.Equal(e.app.ChangedAt) {
 		f.Log.Info("app changed", "app", e.name, "change", next.Changes[0].Change)

@@ -77,9 +77,9 @@ func (f *function) page(ctx context.Context, after string, limit int) (page wire
 
 // grades gives the severity of each state of an app.
 var grades = map[string]spec.Grade{
-	wire.AppHealthy: spec.Well, wire.AppUpdating: spec.UnderWay, wire.AppRemoving: spec.UnderWay,
-	wire.AppDegraded: spec.Wrong, wire.AppWaiting: spec.Wrong, wire.AppRollingBack: spec.Wrong, wire.AppFailed: spec.Wrong,
-	wire.AppPaused: spec.Wrong, wire.AppUnreadable: spec.Wrong,
+	wire.AppHealthy: spec.Healthy, wire.AppUpdating: spec.InProgress, wire.AppRemoving: spec.InProgress,
+	wire.AppDegraded: spec.Faulty, wire.AppWaiting: spec.Faulty, wire.AppRollingBack: spec.Faulty, wire.AppFailed: spec.Faulty,
+	wire.AppPaused: spec.Faulty, wire.AppUnreadable: spec.Faulty,
 }
 
 // summarize builds the section "apps" of `muster status`. An app that has lost its hives comes first,
@@ -92,12 +92,12 @@ func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err erro
 			return sum, err
 		}
 		for _, a := range page.Apps {
-			finding := spec.Finding{Name: a.App, State: a.State, Grade: cmp.Or(grades[a.State], spec.Wrong), Detail: a.Message, More: "muster app status " + a.App}
+			finding := spec.Finding{Name: a.App, State: a.State, Grade: cmp.Or(grades[a.State], spec.Faulty), Detail: a.Message, More: "muster app status " + a.App}
 			if a.State == wire.AppHealthy && a.Message != "" { // some hives have drifted or are no longer selected
-				finding.State, finding.Grade = "healthy with exceptions", spec.UnderWay
+				finding.State, finding.Grade = "healthy with exceptions", spec.InProgress
 			}
 			if a.Down {
-				finding.State, finding.Grade = "down", spec.Wrong
+				finding.State, finding.Grade = "down", spec.Faulty
 			}
 			switch sum.Add(finding); {
 			case a.Silent > 0 && a.Serving == 0:

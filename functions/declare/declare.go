@@ -97,7 +97,7 @@ func New(deps Deps) spec.Function {
 			{Bucket: spec.Secrets, Added: true},  // to pin the versions of secrets
 		},
 		Asks:         []spec.Ask{{Function: wire.Hive, Subject: wire.HiveLogs("*", "*"), Added: true}},
-		Hears:        []spec.Hear{{Subject: wire.HiveReply("*", "*")}},
+		Hears:        []spec.Subscription{{Subject: wire.HiveReply("*", "*")}},
 		Tasks:        []func(context.Context){fleet.run},
 		Gauges:       []spec.Gauge{fleet.stateGauge(), fleet.noticeGauge()},
 		Glance:       statusSummary, // the service's section of `muster status`

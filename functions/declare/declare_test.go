@@ -246,7 +246,7 @@ func TestIfRevision_OfManyAtOnceOneWins(t *testing.T) {
 			from := store.Origin{}
 			if withID {
 				id := fmt.Sprint("r", i)
-				from = store.Origin{RequestID: id, Digest: id, MemoKey: wire.MemoKey("set", []string{"h", "a"}, id)}
+				from = store.Origin{RequestID: id, Digest: id, MemoKey: wire.IdempotencyKey("set", []string{"h", "a"}, id)}
 			}
 			others = append(others, startRequest(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h", fmt.Sprint("b", i)}, Body: body, Origin: from}))
 		}

@@ -125,16 +125,16 @@ func (f *function) removeLabels(ctx context.Context, hive string, revision uint6
 	// UpdateAlone is a compare-and-set loop whose callback may read other data. at.Revision is the
 	// record's current revision, or 0 if it is deleted. at.Last is the key's latest revision, even
 	// if that is a delete marker. The Verdict says whether to write or delete the record.
-	_, err := f.labels.UpdateAlone(ctx, hive, store.Origin{}, func(current *labelRecord, at store.Position) (store.Verdict, error) {
+	_, err := f.labels.UpdateAlone(ctx, hive, store.Origin{}, func(current *labelRecord, at store.Position) (store.Decision, error) {
 		// Delete the whole record if it is still at revision. If it is already deleted, do nothing.
 		if at.Revision <= revision {
-			return store.Verdict{Removed: at.Revision == revision}, nil
+			return store.Decision{Removed: at.Revision == revision}, nil
 		}
 		// The record has changed since. Remove only the old labels that kept their value in every
 		// later revision. f.labelLog is the bucket behind f.labels, with its history.
 		stored, err := store.ReadAt(ctx, f.labelLog, revision)
 		if err != nil {
-			return store.Verdict{}, err
+			return store.Decision{}, err
 		}
 		oldLabels := decodeLabels(stored)
 		err = store.Between(ctx, f.labelLog, hive, revision, at.Last, func(r store.Revision) {
@@ -142,10 +142,10 @@ func (f *function) removeLabels(ctx context.Context, hive string, revision uint6
 			maps.DeleteFunc(oldLabels, func(key, value string) bool { return later[key] != value })
 		})
 		if err != nil {
-			return store.Verdict{}, err
+			return store.Decision{}, err
 		}
 		changed, err := current.relabel(wire.Label{Remove: slices.Collect(maps.Keys(oldLabels))})
-		return store.Verdict{Changed: changed}, err
+		return store.Decision{Changed: changed}, err
 	})
 	if errors.Is(err, store.ErrGone) { // the history was discarded
 		return nil

@@ -30,17 +30,17 @@ func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any,
 	}
 	// UpdateAlone is a compare-and-set update that is not batched with other updates. It calls the
 	// callback again after a conflict, and writes d only if the verdict is Changed.
-	updated, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (store.Verdict, error) {
+	updated, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (store.Decision, error) {
 		if at.Revision == 0 {
-			return store.Verdict{}, wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared", hive)
+			return store.Decision{}, wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared", hive)
 		}
 		destroys, err := f.checkDestroys(ctx, hive, d, at.Revision) // compares d with the hive's latest report
 		if err != nil {
-			return store.Verdict{}, err
+			return store.Decision{}, err
 		}
 		kept, err := f.findKept(ctx, hive, destroys.confirmed)
 		if err != nil {
-			return store.Verdict{}, err
+			return store.Decision{}, err
 		}
 		// As every write does, drop the "replaces" values that are not below the current revision.
 		// They were copied from another bucket. Once this bucket's revisions passed them, they
@@ -48,7 +48,7 @@ func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any,
 		d.dropForeignReplaces(at.Revision)
 		result := d.prune(destroys.confirmed, kept)
 		*origin.Note, err = json.Marshal(result)
-		return store.Verdict{Changed: result.Changed && !r.Body.DryRun}, err
+		return store.Decision{Changed: result.Changed && !r.Body.DryRun}, err
 	})
 	if err != nil {
 		return nil, err

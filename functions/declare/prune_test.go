@@ -19,7 +19,7 @@ const destroyedAndConfirmed = `set a up {"v":1}; set a destroyed; report "a":{"s
 func (r *fixture) pruneAs(t testing.TB, id string, body wire.Prune) string {
 	request := &spec.Request[wire.Prune]{IDs: []string{"h"}, Body: body}
 	if id != "" {
-		request.Origin = store.Origin{RequestID: id, MemoKey: wire.MemoKey("prune", request.IDs, id), Digest: "0"}
+		request.Origin = store.Origin{RequestID: id, MemoKey: wire.IdempotencyKey("prune", request.IDs, id), Digest: "0"}
 	}
 	reply, err := r.prune(t.Context(), request)
 	if err != nil {

@@ -22,7 +22,7 @@ func (r *fixture) replica(log store.Log) *fixture {
 
 // origin returns the store.Origin of a request with an idempotency key.
 func origin(op, hive, agent, id string, s wire.State) store.Origin {
-	return store.Origin{RequestID: id, Digest: string(s), MemoKey: wire.MemoKey(op, []string{hive, agent}, id)}
+	return store.Origin{RequestID: id, Digest: string(s), MemoKey: wire.IdempotencyKey(op, []string{hive, agent}, id)}
 }
 
 // Of many who create the same agent at once, on two replicas, one creates it.

@@ -98,13 +98,13 @@ func (f *function) tryRemove(ctx context.Context, r *spec.Request[wire.RemoveHiv
 	}
 	origin.Note = new([]byte) // carries the removal into the idempotency record and result.Note
 	// UpdateAlone is a compare-and-set loop. The callback's Verdict is the write to make, if any.
-	result, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (v store.Verdict, err error) {
+	result, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (v store.Decision, err error) {
 		var plan removal
 		if at.Revision == 0 { // already removed, or never declared
 			plan, err = f.readRemoval(ctx, hive, at.Last)
 		} else if err = checkRemovable(hive, d, r.Body.Force); err == nil {
 			plan, err = f.planRemoval(ctx, hive, d, at.Revision, r.Body.Force)
-			v = store.Verdict{Removed: true, Header: plan.header()}
+			v = store.Decision{Removed: true, Header: plan.header()}
 		}
 		if err == nil {
 			*origin.Note, err = json.Marshal(plan)

@@ -22,7 +22,7 @@ import (
 // restart implements the restart op. It also pins the newest version of each of the agent's secrets.
 func (f *function) restart(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	hive, name := r.IDs[0], r.IDs[1]
-	result, err := f.declarations.UpdateAlone(ctx, hive, r.Origin, func(d *document, at store.Position) (v store.Verdict, err error) {
+	result, err := f.declarations.UpdateAlone(ctx, hive, r.Origin, func(d *document, at store.Position) (v store.Decision, err error) {
 		a := d.agent(name)
 		switch {
 		case at.Revision == 0:

@@ -27,11 +27,11 @@ func (f *function) markRestored(ctx context.Context, id string) error {
 		return err
 	}
 	return parallel.ForEach(len(hives), parallel.MaxReads, func(i int) error {
-		_, err := f.declarations.UpdateAlone(ctx, hives[i], store.Origin{By: "restore"}, func(d *document, at store.Position) (store.Verdict, error) {
+		_, err := f.declarations.UpdateAlone(ctx, hives[i], store.Origin{By: "restore"}, func(d *document, at store.Position) (store.Decision, error) {
 			if at.Revision == 0 || d.restored().ID == id {
-				return store.Verdict{}, nil
+				return store.Decision{}, nil
 			}
-			return store.Verdict{Changed: true}, d.setRestored(wire.Restored{ID: id, Revision: at.Revision}, at.Revision)
+			return store.Decision{Changed: true}, d.setRestored(wire.Restored{ID: id, Revision: at.Revision}, at.Revision)
 		})
 		if err != nil && wire.AsError(err).Code != wire.CorruptRecord {
 			return fmt.Errorf("mark the declaration of hive %s as restored: %w", hives[i], err)
@@ -43,16 +43,16 @@ func (f *function) markRestored(ctx context.Context, id string) error {
 // accept implements the accept op, which lets a hive apply its restored declaration.
 func (f *function) accept(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	hive := r.IDs[0]
-	result, err := f.declarations.UpdateAlone(ctx, hive, r.Origin, func(d *document, at store.Position) (store.Verdict, error) {
+	result, err := f.declarations.UpdateAlone(ctx, hive, r.Origin, func(d *document, at store.Position) (store.Decision, error) {
 		if at.Revision == 0 {
-			return store.Verdict{}, hiveNotDeclared(hive)
+			return store.Decision{}, hiveNotDeclared(hive)
 		}
 		mark := d.restored()
 		if mark.ID == "" || mark.Accepted {
-			return store.Verdict{}, nil
+			return store.Decision{}, nil
 		}
 		mark.Accepted = true
-		return store.Verdict{Changed: true}, d.setRestored(mark, at.Revision)
+		return store.Decision{Changed: true}, d.setRestored(mark, at.Revision)
 	})
 	if err != nil {
 		return nil, err

@@ -17,7 +17,7 @@ import (
 // a managed host, and its agents are its workloads. More is the command that shows details, Ops
 // lists the operations that the section and the dashboard's pages of hives call, and Look fetches
 // the section's data.
-var statusSummary = &spec.Glance{
+var statusSummary = &spec.StatusSection{
 	Title: "hives", More: "muster declare fleet", Ops: []string{"fleet", "search", "status", "view", "history"}, Look: summarize,
 }
 
@@ -42,13 +42,13 @@ func summarize(ctx context.Context, call spec.AskOp) (spec.Summary, error) {
 	s := spec.Summary{
 		Age: time.Duration(f.AgeMS) * time.Millisecond, Stale: f.Stale,
 		Counts: []spec.Count{
-			{State: wire.HiveSilent, N: f.Silent, Grade: spec.Wrong}, // no recent report
-			{State: wire.HiveOff, N: f.Off, Grade: spec.Wrong},       // "off" means out of sync
-			{State: "in sync", N: f.InSync, Grade: spec.Well},
+			{State: wire.HiveSilent, N: f.Silent, Grade: spec.Faulty}, // no recent report
+			{State: wire.HiveOff, N: f.Off, Grade: spec.Faulty},       // "off" means out of sync
+			{State: "in sync", N: f.InSync, Grade: spec.Healthy},
 		},
 	}
 	for _, l := range causesFirst(ctx, call, f) {
-		finding := spec.Finding{Name: l.Hive, State: l.Why, Grade: spec.Wrong, Since: l.Since}
+		finding := spec.Finding{Name: l.Hive, State: l.Why, Grade: spec.Faulty, Since: l.Since}
 		text := cmp.Or(l.Error, "it has stopped reporting; check its host, its network and its muster hive process")
 		s.Findings = append(s.Findings, describe(finding, l.Problem, l.ByAgent, l.Agents, text))
 	}
@@ -110,11 +110,11 @@ func addNotices(s *spec.Summary, f wire.Fleet) {
 		notice string
 		spec.Count
 	}{
-		{wire.NoticeRunningUndeclared, spec.Count{State: "with undeclared agents", N: f.RunningUndeclared, Grade: spec.Wrong}},
-		{wire.NoticeCrashing, spec.Count{State: "with crashes", N: f.Crashing, Grade: spec.Wrong}},
-		{wire.NoticeDataAtRisk, spec.Count{State: "with data at risk", N: f.DataAtRisk, Grade: spec.Wrong}},
-		{wire.NoticeWarning, spec.Count{State: "with warnings", N: f.Warnings, Grade: spec.UnderWay}},
-		{wire.NoticeUndeclared, spec.Count{State: "undeclared", N: f.Undeclared, Grade: spec.UnderWay}},
+		{wire.NoticeRunningUndeclared, spec.Count{State: "with undeclared agents", N: f.RunningUndeclared, Grade: spec.Faulty}},
+		{wire.NoticeCrashing, spec.Count{State: "with crashes", N: f.Crashing, Grade: spec.Faulty}},
+		{wire.NoticeDataAtRisk, spec.Count{State: "with data at risk", N: f.DataAtRisk, Grade: spec.Faulty}},
+		{wire.NoticeWarning, spec.Count{State: "with warnings", N: f.Warnings, Grade: spec.InProgress}},
+		{wire.NoticeUndeclared, spec.Count{State: "undeclared", N: f.Undeclared, Grade: spec.InProgress}},
 	} {
 		s.Counts = append(s.Counts, kind.Count)
 		for _, n := range f.Notices {

@@ -68,7 +68,7 @@ func TestExisting_NamesAHundredAgentsAtMost(t *testing.T) {
 // A request that is sent again is told what its first attempt added, though by now it is there.
 func TestAdded_IsToldToARetryToo(t *testing.T) {
 	r := newFixture()
-	from := store.Origin{RequestID: "r1", Digest: "d", MemoKey: wire.MemoKey("set", []string{"h", "a"}, "r1")}
+	from := store.Origin{RequestID: "r1", Digest: "d", MemoKey: wire.IdempotencyKey("set", []string{"h", "a"}, "r1")}
 	for i := range 2 {
 		d, err := awaitReply(t, startRequest(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h", "a"}, Body: wire.Set{State: wire.Up}, Origin: from}))
 		if err != nil || !d.Changed || !slices.Equal(d.Added, []string{"a"}) {

@@ -31,12 +31,12 @@ func (f *function) undo(ctx context.Context, r *spec.Request[wire.Undo]) (any, e
 		origin.MemoKey = "" // a dry run uses no idempotency record
 	}
 	var preview *document // result of a dry run that would change the declaration
-	result, err := f.declarations.UpdateAlone(ctx, u.hive, origin, func(d *document, at store.Position) (store.Verdict, error) {
+	result, err := f.declarations.UpdateAlone(ctx, u.hive, origin, func(d *document, at store.Position) (store.Decision, error) {
 		changed, err := u.apply(ctx, d, at)
 		if preview = nil; changed && r.Body.DryRun {
 			preview = d
 		}
-		return store.Verdict{Changed: changed && !r.Body.DryRun}, withRecordLocation(err, u.hive, at.Revision)
+		return store.Decision{Changed: changed && !r.Body.DryRun}, withRecordLocation(err, u.hive, at.Revision)
 	})
 	if err != nil {
 		return nil, err

@@ -190,7 +190,7 @@ func TestUndo_ReplacesNoAgent(t *testing.T) {
 func (r *fixture) removeAs(id string, force bool) (wire.HiveRemoved, *wire.Error) {
 	request := &runtime.Request[wire.RemoveHive]{IDs: []string{"h"}, Body: wire.RemoveHive{Confirm: "h", Force: force}}
 	if id != "" {
-		request.Origin = store.Origin{RequestID: id, MemoKey: wire.MemoKey("remove", request.IDs, id), Digest: "0"}
+		request.Origin = store.Origin{RequestID: id, MemoKey: wire.IdempotencyKey("remove", request.IDs, id), Digest: "0"}
 	}
 	done, err := r.remove(context.Background(), request)
 	if err != nil {

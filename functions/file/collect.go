@@ -56,8 +56,8 @@ func (f *function) finishDiscard(ctx context.Context, digest, upload string) err
 	if err := f.deleteChunks(ctx, upload); err != nil {
 		return err
 	}
-	_, err := f.records.UpdateAlone(ctx, digest, store.Origin{}, func(file *record, _ store.Position) (store.Verdict, error) {
-		return store.Verdict{Removed: file.Upload == upload, MarkerTTL: tombstoneTTL}, nil
+	_, err := f.records.UpdateAlone(ctx, digest, store.Origin{}, func(file *record, _ store.Position) (store.Decision, error) {
+		return store.Decision{Removed: file.Upload == upload, MarkerTTL: tombstoneTTL}, nil
 	})
 	return err
 }

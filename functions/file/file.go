@@ -65,7 +65,7 @@ func New(deps Deps) runtime.Function {
 	file, hidden := []string{"sha256"}, spec.Command{Hidden: true}
 	return runtime.Function{
 		Name: wire.File, Version: "1.0.0", Description: "stores the files of agents", Added: true,
-		Glance:       &spec.Glance{Optional: true},
+		Glance:       &spec.StatusSection{Optional: true},
 		Buckets:      append([]runtime.Use{{Bucket: spec.Files, Writes: true, Chunks: true}}, references.HolderUses()...),
 		Keys:         []runtime.Key{{Bucket: wire.BucketFiles, Key: chunkKey("*", "*"), Writes: true}},
 		Tasks:        []func(context.Context){references.Collector(deps.Log, f.collect)},

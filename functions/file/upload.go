@@ -40,7 +40,7 @@ func (f *function) begin(ctx context.Context, r *runtime.Request[wire.FileBegin]
 	if err != nil {
 		return nil, err
 	}
-	result, err := f.records.UpdateAlone(ctx, digest, store.Origin{}, func(file *record, _ store.Position) (v store.Verdict, err error) {
+	result, err := f.records.UpdateAlone(ctx, digest, store.Origin{}, func(file *record, _ store.Position) (v store.Decision, err error) {
 		switch {
 		case file.exists() && file.Size == size:
 			before := *file
@@ -64,7 +64,7 @@ func (f *function) begin(ctx context.Context, r *runtime.Request[wire.FileBegin]
 			}
 		}
 		*file = next
-		return store.Verdict{Changed: true}, err
+		return store.Decision{Changed: true}, err
 	})
 	if err != nil {
 		return nil, err

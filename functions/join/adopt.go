@@ -36,15 +36,15 @@ func (f *function) adopt(ctx context.Context, r *spec.Request[wire.RackAdopt]) (
 		}
 		from := r.Origin
 		from.Note = new([]byte)
-		result, err := f.racks.UpdateAlone(ctx, rack, from, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
+		result, err := f.racks.UpdateAlone(ctx, rack, from, func(doc *machine.Record, _ store.Position) (v store.Decision, err error) {
 			oldID := doc.RackID
 			if v.Changed, err = adoption.Apply(doc, config.generation); err == nil && doc.RackID != oldID {
 				v.With, err = f.claimRackID(ctx, rack, doc)
 			}
-			*from.Note = strconv.AppendUint(nil, doc.InForce(), 10)
+			*from.Note = strconv.AppendUint(nil, doc.CurrentGeneration(), 10)
 			return v, err
 		})
-		if config.revision != 0 && machine.NotTaken(result.Doc, config.generation, err) {
+		if config.revision != 0 && machine.NeverAccepted(result.Doc, config.generation, err) {
 			err = cmp.Or(err, f.deleteConfig(rack, config))
 		}
 		if err != nil {

@@ -69,7 +69,7 @@ func (f *function) applyChange(ctx context.Context, rack string, from store.Orig
 		// revision gets it. Dated stores that revision in the record, so that a write that adds no
 		// sled does not count as a newer claim.
 		changed, err := doc.Dated(revision, func() (bool, error) { return request(doc, now) })
-		*from.Note = strconv.AppendUint(nil, doc.At(now).InForce(), 10)
+		*from.Note = strconv.AppendUint(nil, doc.At(now).CurrentGeneration(), 10)
 		return changed, err
 	})
 }
@@ -87,7 +87,7 @@ func (f *function) members(ctx context.Context, r *spec.Request[wire.RackMembers
 		return nil, invalidRequest(problems)
 	}
 	return f.runChange(ctx, rack, r.Origin, func(base *machine.Record) (rackResult, error) {
-		var answers []machine.Answer
+		var answers []machine.SledReply
 		request := func(doc *machine.Record, now time.Time) (bool, error) {
 			return doc.SetMembers(base, peers, answers, now)
 		}
@@ -109,8 +109,8 @@ const (
 // the rack's secret (Concerned). If changing the members to peers would be rejected only because
 // some sleds did not reply (NeedsSilent), it repeats the requests until they do, or until
 // pollMargin before ctx's deadline.
-func (f *function) pollMembers(ctx context.Context, base *machine.Record, peers []wire.Baseboard) []machine.Answer {
-	answers := f.askIdentities(ctx, base, base.Concerned())
+func (f *function) pollMembers(ctx context.Context, base *machine.Record, peers []wire.Baseboard) []machine.SledReply {
+	answers := f.askIdentities(ctx, base, base.Participants())
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return answers
@@ -118,7 +118,7 @@ func (f *function) pollMembers(ctx context.Context, base *machine.Record, peers 
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(-pollMargin))
 	defer cancel()
 	for base.NeedsSilent(peers, answers) && ctxtime.Sleep(ctx, pollPause) {
-		next := f.askIdentities(ctx, base, base.Concerned())
+		next := f.askIdentities(ctx, base, base.Participants())
 		if ctx.Err() != nil && base.NeedsSilent(peers, next) {
 			break // a poll that was cut short may list healthy sleds as unresponsive
 		}
@@ -157,7 +157,7 @@ func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfi
 			return doc.Configure(base, config.generation, within, now)
 		})
 		// config.revision is nonzero if this request stored the config in its own bucket.
-		if config.revision != 0 && machine.NotTaken(result.Doc, config.generation, err) {
+		if config.revision != 0 && machine.NeverAccepted(result.Doc, config.generation, err) {
 			err = cmp.Or(err, f.deleteConfig(rack, config)) // the record did not accept the config
 		}
 		return result, err
@@ -167,7 +167,7 @@ func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfi
 // stageNextConfig validates c and stores it in the bucket f.Networks under the next generation. If
 // c equals the config in force, it stores nothing and returns generation 0. Where c has a redacted
 // BGP authentication key, the same peer's key from the config in force is used.
-func (f *function) stageNextConfig(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, onTrial bool, answers []machine.Answer) (stagedConfig, error) {
+func (f *function) stageNextConfig(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, onTrial bool, answers []machine.SledReply) (stagedConfig, error) {
 	if err := base.Unconfigurable(); err != nil { // the rack's state allows no new config
 		return stagedConfig{}, err
 	}
@@ -191,7 +191,7 @@ func (f *function) stageNextConfig(ctx context.Context, rack string, base *machi
 			return stagedConfig{}, err
 		}
 	}
-	return f.storeConfig(ctx, rack, base.Highest()+1, c)
+	return f.storeConfig(ctx, rack, base.HighestGeneration()+1, c)
 }
 
 const subnetField = "rack_network_config.rack_subnet"
@@ -202,7 +202,7 @@ const trialOverhead = 512
 // checkTrialPossible returns an error if a sled that replies is too old to support trials, or if
 // the request that starts the trial on a sled would be too large. That request carries both c and
 // the config to roll back to.
-func (f *function) checkTrialPossible(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, answers []machine.Answer) error {
+func (f *function) checkTrialPossible(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, answers []machine.SledReply) error {
 	rollback, err := f.readConfig(ctx, rack, base.Accepted)
 	if err != nil {
 		return err
@@ -214,7 +214,7 @@ func (f *function) checkTrialPossible(ctx context.Context, rack string, base *ma
 	if limit := min(payload.Max, f.Networks.MaxValue()) - trialOverhead; len(encoded) > limit {
 		return store.TooLarge("the trial config together with the rollback config", len(encoded), limit)
 	}
-	return machine.Untriable(answers)
+	return machine.CheckTrialSupport(answers)
 }
 
 // confirm handles join.confirm, which makes the config on trial permanent.

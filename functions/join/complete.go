@@ -75,7 +75,7 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 		if err != nil {
 			return nil, err
 		}
-		if done && doc.Doc.Shown() == machine.Completed { // Shown is the externally visible state
+		if done && doc.Doc.VisibleState() == machine.Completed { // Shown is the externally visible state
 			return reply(generation), f.recordCompletion(ctx, rack, r.Origin, generation)
 		}
 	}

@@ -78,7 +78,7 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 	}
 	sentAt := f.Now()
 	roundCtx := ctx
-	if limit := base.Doc.Patience(asks, a.Age); limit > 0 { // a timeout for this round; 0 for the default
+	if limit := base.Doc.RoundTimeout(asks, a.Age); limit > 0 { // a timeout for this round; 0 for the default
 		var cancel context.CancelFunc
 		roundCtx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
@@ -114,7 +114,7 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		// Absorb applies the answers to doc and reports whether doc changed. Of two racks that
 		// claim the same sled, the one that claimed it at the earlier revision wins. Dated keeps
 		// this write from changing that revision.
-		return doc.Dated(revision, func() (bool, error) { return machine.Absorb(base.Doc, doc, answers, now, ids, age), nil })
+		return doc.Dated(revision, func() (bool, error) { return machine.ApplyReplies(base.Doc, doc, answers, now, ids, age), nil })
 	})
 	switch {
 	case err != nil:
@@ -135,12 +135,12 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 // sendRound is like sendAll, but first loads the network configs, which requests from package
 // machine name only by generation (version number). asks must not be empty. If a config cannot be
 // loaded, sendRound sends nothing and returns the error, which it also sets in every Answer.
-func (f *function) sendRound(ctx context.Context, rack string, asks []machine.Ask) ([]machine.Answer, error) {
+func (f *function) sendRound(ctx context.Context, rack string, asks []machine.SledRequest) ([]machine.SledReply, error) {
 	network, err := f.loadConfigs(ctx, rack, asks[0].Body)
 	if err != nil {
-		answers := make([]machine.Answer, len(asks))
+		answers := make([]machine.SledReply, len(asks))
 		for i, a := range asks {
-			answers[i] = machine.Answer{From: a.To, Op: a.Op, Err: wire.AsError(err)}
+			answers[i] = machine.SledReply{From: a.To, Op: a.Op, Err: wire.AsError(err)}
 		}
 		return answers, err
 	}
@@ -154,10 +154,10 @@ func (f *function) sendRound(ctx context.Context, rack string, asks []machine.As
 
 // sendAll sends the requests concurrently and returns one Answer for each, even if the sled did not
 // reply.
-func (f *function) sendAll(ctx context.Context, asks []machine.Ask) []machine.Answer {
+func (f *function) sendAll(ctx context.Context, asks []machine.SledRequest) []machine.SledReply {
 	ctx, cancel := context.WithTimeout(ctx, sledTimeout)
 	defer cancel()
-	answers := make([]machine.Answer, len(asks))
+	answers := make([]machine.SledReply, len(asks))
 	var wg sync.WaitGroup
 	for i, a := range asks {
 		wg.Go(func() {
@@ -192,12 +192,12 @@ func (f *function) loadConfigs(ctx context.Context, rack string, body any) (_ an
 
 // sendOne sends one request and validates the reply, so that a malformed reply never counts as an
 // ack.
-func (f *function) sendOne(ctx context.Context, a machine.Ask) machine.Answer {
-	out := machine.Answer{From: a.To, Op: a.Op}
+func (f *function) sendOne(ctx context.Context, a machine.SledRequest) machine.SledReply {
+	out := machine.SledReply{From: a.To, Op: a.Op}
 	// A config on trial rolls back at a deadline in the sled's own clock, so read that clock first.
 	if t, ok := a.Body.(machine.OnTrial); ok {
 		// The body SledAsker makes the sled include its clock in the identity.
-		clockReply := f.sendOne(ctx, machine.Ask{To: a.To, Op: wire.SledIdentity, Body: wire.SledAsker{}})
+		clockReply := f.sendOne(ctx, machine.SledRequest{To: a.To, Op: wire.SledIdentity, Body: wire.SledAsker{}})
 		if out.Err, out.Silent = clockReply.Err, clockReply.Silent; out.Err == nil {
 			a.Body, out.Err = t.For(clockReply.Identity, f.Now())
 		}

@@ -90,7 +90,7 @@ var errNoConfig = errors.New("the accepted network config is missing")
 // snapshot of the rack's record. If the config is missing because of a reset, it returns
 // machine.ErrMoved, which tells the caller to reread the record and retry.
 func (f *function) readConfigInForce(ctx context.Context, rack string, base *machine.Record) (*wire.RackNetworkConfig, error) {
-	c, err := f.readConfig(ctx, rack, base.InForce())
+	c, err := f.readConfig(ctx, rack, base.CurrentGeneration())
 	if !errors.Is(err, errNoConfig) {
 		return c, err
 	}

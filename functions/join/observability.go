@@ -23,11 +23,11 @@ func (f *function) logChange(rack string, before, after *machine.Record) {
 		}
 	}
 	// Shown is the state that users see. It is "" if the rack has no record.
-	addIfChanged("state", cmp.Or(before.Shown(), machine.Uninitialized), cmp.Or(after.Shown(), machine.Uninitialized))
-	addIfChanged("epoch", before.Epoch, after.Epoch)                  // version of the rack's membership
-	addIfChanged("generation", before.InForce(), after.InForce())     // version of the network config in effect
-	addIfChanged("change", before.Doing(), after.Doing())             // "kind:state" of a membership or network change
-	addIfChanged("written_generation", before.Written, after.Written) // last generation that every sled has stored
+	addIfChanged("state", cmp.Or(before.VisibleState(), machine.Uninitialized), cmp.Or(after.VisibleState(), machine.Uninitialized))
+	addIfChanged("epoch", before.Epoch, after.Epoch)                                  // version of the rack's membership
+	addIfChanged("generation", before.CurrentGeneration(), after.CurrentGeneration()) // version of the network config in effect
+	addIfChanged("change", before.ChangeInProgress(), after.ChangeInProgress())       // "kind:state" of a membership or network change
+	addIfChanged("written_generation", before.Written, after.Written)                 // last generation that every sled has stored
 	// the operator has asked to complete the join, so it can no longer be amended
 	addIfChanged("sealed", before.Sealed, after.Sealed)
 	addIfChanged("resetting", before.Resetting, after.Resetting)
@@ -73,7 +73,7 @@ func (f *function) countByState(ctx context.Context) (map[string]int, error) {
 		if err != nil {
 			return "", err
 		}
-		return string(doc.Doc.Shown()), nil // "" if the rack was deleted after the keys were listed
+		return string(doc.Doc.VisibleState()), nil // "" if the rack was deleted after the keys were listed
 	})
 	if err != nil {
 		return nil, err

@@ -14,7 +14,7 @@ import (
 // claim the sled, so that two racks never take the same sled. r is the record of the named rack,
 // stored at revision. The other records are read only if r.Contested reports that they are needed:
 // the rack is about to make its sleds members, or a sled reports that it belongs to another rack.
-func (f *function) markOtherRacks(ctx context.Context, rack string, r *machine.Record, revision uint64, answers []machine.Answer) error {
+func (f *function) markOtherRacks(ctx context.Context, rack string, r *machine.Record, revision uint64, answers []machine.SledReply) error {
 	if !r.Contested(answers) {
 		return nil
 	}

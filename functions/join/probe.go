@@ -33,7 +33,7 @@ func (f *function) claimants(rackID string) (all []wire.Baseboard) {
 // announcedAhead returns the sleds whose announcements are ahead of r. They need not be in r.
 func (f *function) announcedAhead(r *machine.Record) (all []wire.Baseboard) {
 	for _, id := range f.announcements().byRack[r.RackID] {
-		if r.Behind([]machine.Answer{{Identity: &id}}) != nil {
+		if r.Behind([]machine.SledReply{{Identity: &id}}) != nil {
 			all = append(all, id.Baseboard)
 		}
 	}
@@ -41,14 +41,14 @@ func (f *function) announcedAhead(r *machine.Record) (all []wire.Baseboard) {
 }
 
 // askIdentities requests the identities of the given sleds, and of those that seem ahead of r.
-func (f *function) askIdentities(ctx context.Context, r *machine.Record, sleds []wire.Baseboard) []machine.Answer {
+func (f *function) askIdentities(ctx context.Context, r *machine.Record, sleds []wire.Baseboard) []machine.SledReply {
 	// SledAsker adds the sled's clock, which shows that it supports trials.
 	return f.sendAll(ctx, machine.Each(distinct(sleds, f.announcedAhead(r)), wire.SledIdentity, wire.SledAsker{}))
 }
 
 // checkCurrent returns a RecordBehind error if the answers, which were requested for base, are ahead
 // of the record. It returns machine.ErrMoved if they are only ahead of base.
-func (f *function) checkCurrent(ctx context.Context, rack string, base *machine.Record, answers []machine.Answer) error {
+func (f *function) checkCurrent(ctx context.Context, rack string, base *machine.Record, answers []machine.SledReply) error {
 	if base.Behind(answers) == nil {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (f *function) findUnrecorded(ctx context.Context) ([]wire.UnrecordedRack, e
 
 // askStates requests the rack state of the given sleds, of those that announce rackID, and of every
 // member that their replies name.
-func (f *function) askStates(ctx context.Context, rackID string, sleds []wire.Baseboard) (answers []machine.Answer) {
+func (f *function) askStates(ctx context.Context, rackID string, sleds []wire.Baseboard) (answers []machine.SledReply) {
 	sleds = distinct(sleds, f.claimants(rackID))
 	for asked := sleds; len(sleds) > 0 && ctx.Err() == nil; asked = distinct(asked, sleds) {
 		round, cancel := context.WithTimeout(ctx, probeTimeout)

@@ -187,7 +187,7 @@ func TestOthers_TheFirstStaysFirst(t *testing.T) {
 				o.must(err)
 				now, err := o.racks.View(t.Context(), "r1")
 				o.must(err)
-				answers := []machine.Answer{{From: sledOf("a")}}
+				answers := []machine.SledReply{{From: sledOf("a")}}
 				machine.Recognize(machine.Rival{Name: "r1", Record: now.Doc, Revision: now.Revision}, all, answers)
 				if answers[0].Others.First != "" {
 					t.Errorf("r2, written at %d, comes before %s", all[0].Revision, machine.Codec.Encode(now.Doc))

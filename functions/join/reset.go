@@ -76,7 +76,7 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 	if err := f.removeLabels(ctx, rack, doc.Hives); err != nil && !r.Body.Force {
 		return nil, err
 	}
-	if err := f.deleteRack(ctx, rack, current.Revision, doc.Highest()+resetMargin, r.Origin); err != nil {
+	if err := f.deleteRack(ctx, rack, current.Revision, doc.HighestGeneration()+resetMargin, r.Origin); err != nil {
 		return nil, err
 	}
 	f.log.Info("reset", "rack", rack, "id", doc.ID, "left_alone", len(unreachable))

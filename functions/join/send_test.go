@@ -33,7 +33,7 @@ func TestAskOne_TakesNoGarbageForAnAck(t *testing.T) {
 		{wire.SledStart, wire.StartSled{}, `{}`, true},
 	} {
 		f := &function{Deps: Deps{Ask: replyWith(x.reply)}}
-		a := f.sendOne(t.Context(), machine.Ask{To: board, Op: x.op, Body: x.body})
+		a := f.sendOne(t.Context(), machine.SledRequest{To: board, Op: x.op, Body: x.body})
 		if (a.Err == nil) != x.ok || a.Silent || (a.Identity != nil) != (x.ok && x.op == wire.SledIdentity) {
 			t.Errorf("%d, %s %s: %+v", i, x.op, x.reply, a)
 		}

@@ -71,7 +71,7 @@ func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinReque
 		// entries in v.With atomically with the record. q.Begin applies the request. Dated runs it
 		// and maintains the revision at which the rack last added a sled, which decides between
 		// racks that list the same sled.
-		result, err := f.racks.UpdateAlone(ctx, rack, r.Origin, func(doc *machine.Record, at store.Position) (v store.Verdict, err error) {
+		result, err := f.racks.UpdateAlone(ctx, rack, r.Origin, func(doc *machine.Record, at store.Position) (v store.Decision, err error) {
 			oldSubnet := doc.RackSubnet
 			if v.Changed, err = doc.Dated(at.Revision, func() (bool, error) { return q.Begin(doc) }); err == nil && doc.RackSubnet != oldSubnet {
 				v.With, err = f.claimSubnet(ctx, rack, doc.RackSubnet) // fails if another rack has the subnet
@@ -100,7 +100,7 @@ func (f *function) settleConfig(ctx context.Context, rack string, config stagedC
 	if config.revision == 0 { // the request stored no config
 		return false, nil
 	}
-	accepted := !machine.NotTaken(result.Doc, config.generation, err) // NotTaken: certain never to be accepted
+	accepted := !machine.NeverAccepted(result.Doc, config.generation, err) // NotTaken: certain never to be accepted
 	// A non-zero Time means that the update wrote nothing, as for a client's retry. result may then
 	// be old, and the rack may have been reset since, so check the current record.
 	if err == nil && accepted && !result.Time.IsZero() {

@@ -27,21 +27,21 @@ func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	s := machine.Describe(rack, record)
 	s.Observe(record, answers)
 	announced := f.announcements().bySled
-	s.Say(slices.DeleteFunc(record.Concerned(), func(b wire.Baseboard) bool { return !announced[b].Twin }),
+	s.AddProblem(slices.DeleteFunc(record.Participants(), func(b wire.Baseboard) bool { return !announced[b].Twin }),
 		"has a duplicate: two processes announce themselves as this sled; stop one, or correct its --part and --serial")
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if others := f.racksSharingSubnet(ctx, rack, record); len(others) > 0 {
 		// Problems are listed per sled, so attach this one to the first sled.
-		s.Say(record.Peers[:1], "its rack shares "+record.RackSubnet+" with rack "+strings.Join(others, ", ")+"; reset one of the racks and start it with another rack_subnet")
+		s.AddProblem(record.Peers[:1], "its rack shares "+record.RackSubnet+" with rack "+strings.Join(others, ", ")+"; reset one of the racks and start it with another rack_subnet")
 	}
 	return s, nil
 }
 
 // observe reads a rack's record and then asks its sleds for their identities. If they are ahead
 // only because the record has changed in between, it starts over.
-func (f *function) observe(ctx context.Context, rack string) (*machine.Record, []machine.Answer, error) {
-	var answers []machine.Answer
+func (f *function) observe(ctx context.Context, rack string) (*machine.Record, []machine.SledReply, error) {
+	var answers []machine.SledReply
 	for last := uint64(0); ; {
 		view, err := f.racks.View(ctx, rack)
 		if err != nil {
@@ -60,17 +60,17 @@ func (f *function) observe(ctx context.Context, rack string) (*machine.Record, [
 
 // probeMembers requests the identities of the sleds that hold shares. If the time runs out, a recent
 // announcement stands in for a missing reply, so that a busy sled does not count as dead.
-func (f *function) probeMembers(ctx context.Context, r *machine.Record) []machine.Answer {
+func (f *function) probeMembers(ctx context.Context, r *machine.Record) []machine.SledReply {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var holders []wire.Baseboard
 	if r.LastCommitted != nil || r.State == machine.Committing {
-		holders = r.Concerned()
+		holders = r.Participants()
 	}
 	answers := f.askIdentities(ctx, r, holders)
 	for i, a := range answers {
 		if last, ok := f.announcements().bySled[a.From]; ok && a.Silent && ctx.Err() != nil && f.Now().Sub(last.receivedAt) <= announcementTTL {
-			answers[i] = machine.Answer{From: a.From, Op: a.Op, Identity: &last.Identity}
+			answers[i] = machine.SledReply{From: a.From, Op: a.Op, Identity: &last.Identity}
 		}
 	}
 	return answers
@@ -107,7 +107,7 @@ func (f *function) network(ctx context.Context, r *spec.Request[struct{}]) (any,
 		case err != nil:
 			return nil, err
 		}
-		return wire.RackNetwork{Generation: doc.Doc.InForce(), Config: rackconfig.Redacted(config)}, nil
+		return wire.RackNetwork{Generation: doc.Doc.CurrentGeneration(), Config: rackconfig.Redacted(config)}, nil
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 // statusSection defines the "racks" section of the muster status command and of the dashboard. Look
 // fetches the section's contents, Ops lists the join operations that Look calls, and More is the
 // shell command that lists all racks.
-var statusSection = &spec.Glance{Title: "racks", More: "muster join racks", Ops: []string{"racks", "status"}, Look: summarizeRacks}
+var statusSection = &spec.StatusSection{Title: "racks", More: "muster join racks", Ops: []string{"racks", "status"}, Look: summarizeRacks}
 
 // summarizeRacks lists all racks, requests the status of each, and returns the counts and findings.
 // It runs in the client, and uses call to send requests to the join service.
@@ -54,7 +54,7 @@ func adoptAdvice(u wire.UnrecordedRack) string {
 // classifyUnrecorded reports a rack without a record. One sled cannot recover a secret, and is
 // typically left over from a forced reset.
 func classifyUnrecorded(u wire.UnrecordedRack) spec.Finding {
-	f := spec.Finding{Name: u.RackID, State: "unrecorded", Grade: spec.Wrong, More: "muster join racks"}
+	f := spec.Finding{Name: u.RackID, State: "unrecorded", Grade: spec.Faulty, More: "muster join racks"}
 	f.Detail = fmt.Sprintf("%d sleds hold shares of a rack that has no record; %s", len(u.Sleds), adoptAdvice(u))
 	if len(u.Sleds) == 1 {
 		f.Detail = fmt.Sprintf(`sled %s holds a share of a rack that has no record. Start the rack's other sleds, with a new --token if a restore has lost their users. `+
@@ -64,11 +64,11 @@ func classifyUnrecorded(u wire.UnrecordedRack) spec.Finding {
 	return f
 }
 
-// classifyRack converts a rack's list entry and status into a finding. A rack is graded spec.Wrong
+// classifyRack converts a rack's list entry and status into a finding. A rack is graded spec.Faulty
 // (needs an operator) unless it is healthy (Well) or progressing normally (UnderWay). s.Change is a
 // change to the members or the network config of a rack that has already joined.
 func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
-	f := spec.Finding{Name: l.Rack, Grade: spec.Wrong, More: "muster join status " + l.Rack}
+	f := spec.Finding{Name: l.Rack, Grade: spec.Faulty, More: "muster join status " + l.Rack}
 	state, problem := State(s.State), cmp.Or(s.Message, firstProblem(s))
 	joined := state == Completed || state == Initialized
 	switch {
@@ -81,18 +81,18 @@ func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 	case problem != "" || state == InvalidMembershipSize:
 		f.State, f.Detail = "held up", "in "+s.State+": "+problem
 	case s.Change != nil && s.Change.ConfirmBefore != nil: // the change rolls back unless confirmed in time
-		f.State, f.Grade = "changing", spec.UnderWay
+		f.State, f.Grade = "changing", spec.InProgress
 		f.Detail = fmt.Sprintf("a network config is on trial; to keep it: muster join confirm %s --generation %d", l.Rack, s.Generation)
 	case s.Change != nil:
-		f.State, f.Grade, f.Detail = "changing", spec.UnderWay, s.Change.Kind+" change, in "+s.Change.State
+		f.State, f.Grade, f.Detail = "changing", spec.InProgress, s.Change.Kind+" change, in "+s.Change.State
 	case joined:
-		f.State, f.Grade = "joined", spec.Well
+		f.State, f.Grade = "joined", spec.Healthy
 	case state == AwaitingCompletion && len(s.Missing) > 0: // Missing lists the sleds that the join waits for
-		f.State, f.Grade, f.Detail = "joining", spec.UnderWay, "verifying its sleds before completion"
+		f.State, f.Grade, f.Detail = "joining", spec.InProgress, "verifying its sleds before completion"
 	case state == AwaitingCompletion:
-		f.State, f.Grade, f.Detail = "joining", spec.UnderWay, "waiting for: muster join complete "+l.Rack
+		f.State, f.Grade, f.Detail = "joining", spec.InProgress, "waiting for: muster join complete "+l.Rack
 	default:
-		f.State, f.Grade, f.Detail = "joining", spec.UnderWay, "in "+s.State
+		f.State, f.Grade, f.Detail = "joining", spec.InProgress, "in "+s.State
 	}
 	return f
 }

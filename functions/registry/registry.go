@@ -47,7 +47,7 @@ func New(deps Deps) runtime.Function {
 	return runtime.Function{
 		Name: wire.Registry, Version: "1.0.0", Description: "keeps track of your own functions", Added: true, Provisions: true,
 		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}},
-		Glance:  &spec.Glance{Title: "functions", More: listCommand, Ops: []string{"list"}, Optional: true, Look: summarize},
+		Glance:  &spec.StatusSection{Title: "functions", More: listCommand, Ops: []string{"list"}, Optional: true, Look: summarize},
 		Ops: []runtime.Op{
 			runtime.NewOp[wire.Page, wire.CustomFunctions](runtime.Op{
 				Name: "list", Description: "list the custom functions with their replicas and problems", Command: spec.Command{Lists: "function"},
@@ -104,12 +104,12 @@ func (r *registry) remove(ctx context.Context, req *runtime.Request[struct{}]) (
 	if first, isRetry, err := r.entries.Recall(req.Origin); isRetry || err != nil {
 		return wire.Unregistered{Function: function, Changed: first.Changed}, err
 	}
-	result, err := r.entries.UpdateAlone(ctx, function, req.Origin, func(e *entry, at store.Position) (store.Verdict, error) {
+	result, err := r.entries.UpdateAlone(ctx, function, req.Origin, func(e *entry, at store.Position) (store.Decision, error) {
 		if len(e.live(r.now())) > 0 {
-			return store.Verdict{}, wire.Errorf(wire.FunctionRunning, "function %s has reported within the last %v; stop all its replicas first", function, custom.ReportLifetime)
+			return store.Decision{}, wire.Errorf(wire.FunctionRunning, "function %s has reported within the last %v; stop all its replicas first", function, custom.ReportLifetime)
 		}
 		// A replica that starts now finds its consumers missing, and has them created again.
-		return store.Verdict{Removed: at.Revision != 0}, r.bus.DeleteConsumers(ctx, function)
+		return store.Decision{Removed: at.Revision != 0}, r.bus.DeleteConsumers(ctx, function)
 	})
 	return wire.Unregistered{Function: function, Changed: result.Changed}, err
 }

@@ -73,16 +73,16 @@ func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err erro
 			case len(f.Problems) == 0:
 				healthy = append(healthy, f.Function)
 			case f.Replicas == 0:
-				sum.Add(spec.Finding{Name: f.Function, State: "silent", Since: f.LastSeen, Grade: spec.Wrong, Detail: f.Problems[0], More: listCommand})
+				sum.Add(spec.Finding{Name: f.Function, State: "silent", Since: f.LastSeen, Grade: spec.Faulty, Detail: f.Problems[0], More: listCommand})
 			default:
-				sum.Add(spec.Finding{Name: f.Function, State: "unhealthy", Grade: spec.Wrong, Detail: f.Problems[0], More: listCommand})
+				sum.Add(spec.Finding{Name: f.Function, State: "unhealthy", Grade: spec.Faulty, Detail: f.Problems[0], More: listCommand})
 			}
 		}
 		if query.After = page.Next; query.After == "" {
 			break
 		}
 	}
-	count := spec.Count{State: "healthy", N: len(healthy), Grade: spec.Well}
+	count := spec.Count{State: "healthy", N: len(healthy), Grade: spec.Healthy}
 	if len(healthy) <= maxNamed {
 		count.State += " (" + strings.Join(healthy, ", ") + ")"
 	}

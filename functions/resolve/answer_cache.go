@@ -20,14 +20,14 @@ type cachedAnswer struct {
 func (c *cachedAnswer) AppendJSON(b []byte) []byte { return append(b, c.json...) }
 
 // answerFor returns the lookup answer for s, this process's in-memory view of a service. It returns
-// the cached answer if that is reusable, and otherwise computes one with [machine.Judge] and caches
+// the cached answer if that is reusable, and otherwise computes one with [machine.Evaluate] and caches
 // it. d.Why is non-nil if the view may be out of date; the cache is then bypassed.
-func (f *function) answerFor(s view, d machine.Doubt, now time.Time) (*cachedAnswer, error) {
+func (f *function) answerFor(s view, d machine.Staleness, now time.Time) (*cachedAnswer, error) {
 	key := []byte(s.service)
 	if cached, ok := f.answerCache.Get(key); ok && d.Why == nil && now.Sub(cached.computedAt).Abs() < time.Millisecond && cached.input.identical(s) {
 		return cached, nil
 	}
-	a, err := machine.Judge(s.snapshot(), d, now)
+	a, err := machine.Evaluate(s.snapshot(), d, now)
 	if err != nil {
 		return nil, err
 	}

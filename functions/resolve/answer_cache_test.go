@@ -39,30 +39,30 @@ func TestJudged_IsWhatJudgeSays(t *testing.T) {
 	now := time.Now()
 	v := leasedView(now, "a")
 	f := &function{}
-	first, err := f.answerFor(v, machine.Doubt{}, now)
+	first, err := f.answerFor(v, machine.Staleness{}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if again, err := f.answerFor(v, machine.Doubt{}, now.Add(999*time.Microsecond)); err != nil || again != first {
+	if again, err := f.answerFor(v, machine.Staleness{}, now.Add(999*time.Microsecond)); err != nil || again != first {
 		t.Errorf("within a millisecond it was judged again, %v", err)
 	}
 	other := v
 	other.leases = leasedView(now, "a", "b").leases
 	for name, c := range map[string]struct {
 		v   view
-		d   machine.Doubt
+		d   machine.Staleness
 		now time.Time
 	}{
-		"a millisecond on":                       {v, machine.Doubt{}, now.Add(time.Millisecond)},
-		"a clock set back by as much as goes by": {v, machine.Doubt{}, setBack(now.Add(10*time.Second), 10)},
-		"another lease":                          {other, machine.Doubt{}, now},
-		"a doubt":                                {v, machine.Doubt{Why: errors.New("cut off"), Since: now.Add(-time.Second)}, now},
+		"a millisecond on":                       {v, machine.Staleness{}, now.Add(time.Millisecond)},
+		"a clock set back by as much as goes by": {v, machine.Staleness{}, setBack(now.Add(10*time.Second), 10)},
+		"another lease":                          {other, machine.Staleness{}, now},
+		"a doubt":                                {v, machine.Staleness{Why: errors.New("cut off"), Since: now.Add(-time.Second)}, now},
 	} {
 		f := &function{}
-		if _, err := f.answerFor(v, machine.Doubt{}, now); err != nil {
+		if _, err := f.answerFor(v, machine.Staleness{}, now); err != nil {
 			t.Fatal(err)
 		}
-		want, wantErr := machine.Judge(c.v.snapshot(), c.d, c.now)
+		want, wantErr := machine.Evaluate(c.v.snapshot(), c.d, c.now)
 		got, err := f.answerFor(c.v, c.d, c.now)
 		if err != nil || wantErr != nil || string(got.json) != string(want.AppendJSON(nil)) {
 			t.Errorf("%s: %s, %v; judge says %s, %v", name, got.json, err, want.AppendJSON(nil), wantErr)

@@ -23,20 +23,20 @@ func BenchmarkJudge(b *testing.B) {
 		return &runtime.Item[*machine.Record]{Key: "mgs", Revision: 7, Value: r}
 	}
 	source := &wire.Source{DNS: &wire.DNSSource{Name: "_mgs._tcp.rack.internal"}}
-	last, err := machine.DecodeCopied(fmt.Appendf(nil, `{"status":"fresh","complete":true,"ttl":"1m","of":%q,"backends":[
-		{"name":"a","address":"[fd00::1]:80"},{"name":"b","address":"[fd00::2]:80"},{"name":"c","address":"[fd00::3]:80"}]}`, machine.SourceOf(source)))
+	last, err := machine.DecodePublished(fmt.Appendf(nil, `{"status":"fresh","complete":true,"ttl":"1m","of":%q,"backends":[
+		{"name":"a","address":"[fd00::1]:80"},{"name":"b","address":"[fd00::2]:80"},{"name":"c","address":"[fd00::3]:80"}]}`, machine.SourceID(source)))
 	if err != nil {
 		b.Fatal(err)
 	}
 	for name, v := range map[string]view{
 		"leases": leasedView(now, names...),
 		"static": {service: "mgs", record: defined(&wire.Source{Static: map[string]string{"mgs1": "[fd00::1]:80", "mgs0": "[fd00::]:80"}})},
-		"dns":    {service: "mgs", record: defined(source), published: &runtime.Item[*machine.Copied]{Key: "mgs", Value: last, Stored: now}},
+		"dns":    {service: "mgs", record: defined(source), published: &runtime.Item[*machine.Published]{Key: "mgs", Value: last, Stored: now}},
 	} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				a, err := machine.Judge(v.snapshot(), machine.Doubt{}, now.Add(time.Second))
+				a, err := machine.Evaluate(v.snapshot(), machine.Staleness{}, now.Add(time.Second))
 				if err != nil || len(a.AppendJSON(nil)) == 0 {
 					b.Fatal(err)
 				}

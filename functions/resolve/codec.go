@@ -23,6 +23,6 @@ var leaseCodec = store.Codec[*machine.Lease]{
 	Decode: machine.DecodeLease,
 	Encode: func(l *machine.Lease) []byte { return machine.Encode(l) },
 	Clone:  func(l *machine.Lease) *machine.Lease { c := *l; return &c },
-	TTL:    (*machine.Lease).Kept, // how long the bucket retains the lease's key after a write
+	TTL:    (*machine.Lease).KeyTTL, // how long the bucket retains the lease's key after a write
 	Alone:  true,
 }

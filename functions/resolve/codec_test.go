@@ -20,7 +20,7 @@ func TestOpen_AWordTakesAsMuchAsARenewal(t *testing.T) {
 	}
 	memory := store.NewMemory(wire.BucketBackends)
 	held := store.New(memory, leaseCodec, store.Config{})
-	from := store.Origin{RequestID: name, Digest: strings.Repeat("d", 64), MemoKey: wire.MemoKey("heartbeat", []string{name, name}, name)}
+	from := store.Origin{RequestID: name, Digest: strings.Repeat("d", 64), MemoKey: wire.IdempotencyKey("heartbeat", []string{name, name}, name)}
 	if _, err := held.Update(t.Context(), name+"."+name, from, func(doc *machine.Lease, _ uint64) (bool, error) {
 		*doc = *l
 		return true, nil
@@ -38,8 +38,8 @@ func TestOpen_AWordTakesAsMuchAsARenewal(t *testing.T) {
 			size += len(name) + len(values[0])
 		}
 	}
-	k, _ := machine.NewKeeper(now, 0).Look(machine.Leases{All: slices.Values([]machine.Item[*machine.Lease]{{Key: "a.b", Value: l, Stored: now}}), Now: now})
-	if word := k.Word(nil, now, now); size > len(word.Value) {
+	k, _ := machine.NewExpirer(now, 0).Reconcile(machine.Leases{All: slices.Values([]machine.Item[*machine.Lease]{{Key: "a.b", Value: l, Stored: now}}), Now: now})
+	if word := k.NextProbe(nil, now, now); size > len(word.Value) {
 		t.Errorf("a renewal takes up to %d bytes, a word %d", size, len(word.Value))
 	}
 }

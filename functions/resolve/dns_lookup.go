@@ -69,7 +69,7 @@ func (f *function) lookupIgnoringCase(lower string, now time.Time) (all []zone.F
 	stale := f.staleness("", now)
 	for _, service := range append([]string{lower}, f.caseIndex.get(lower)...) {
 		if s, staleness := f.observe(service, now); s.exists() {
-			a, err := machine.Judge(s.snapshot(), staleness, now) // Judge computes the answer: the backends and their freshness.
+			a, err := machine.Evaluate(s.snapshot(), staleness, now) // Judge computes the answer: the backends and their freshness.
 			all = append(all, zone.Found{Service: service, Answer: a, Err: err})
 		}
 	}
@@ -97,7 +97,7 @@ func (f *function) lookupAtLeader(service string, now time.Time) zone.Found {
 	defer cancel()
 	result := make(chan zone.Found, 1)
 	// The zero Doubt means "not out of date", and the maximum age -1 accepts an answer of any age.
-	f.lookupUncached(ctx, view{service: service}, machine.Doubt{}, now, -1, func(reply any, err error) {
+	f.lookupUncached(ctx, view{service: service}, machine.Staleness{}, now, -1, func(reply any, err error) {
 		found := zone.Found{Service: service, Err: err}
 		if err == nil {
 			found.Answer = reply.(*cachedAnswer).Answer

@@ -316,7 +316,7 @@ func (f *function) updateLease(ctx context.Context, service, name string, from s
 // only if a test write succeeded at or after its deadline, so that a NATS outage expires no leases.
 func (f *function) isExpired(key string, revision uint64, now time.Time) bool {
 	l, ok := f.backends.Get(key)
-	return ok && f.latestProbe.Load().IsOver(toMachineItem(l), revision, now)
+	return ok && f.latestProbe.Load().Expired(toMachineItem(l), revision, now)
 }
 
 func leaseReply(l store.Result[*machine.Lease]) wire.Lease {

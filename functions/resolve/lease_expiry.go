@@ -14,7 +14,7 @@ import (
 	"muster/wire"
 )
 
-// This file runs the background task that ends expired leases; [machine.Keeper] makes the
+// This file runs the background task that ends expired leases; [machine.Expirer] makes the
 // decisions. A lease registers one backend of a service for service discovery, and must not expire
 // during an outage that prevents its renewal. Replicas (Muster's server processes) therefore write
 // a periodic probe to the key [wire.KeyOpen] in the lease bucket (f.leaseLog). A stored probe shows
@@ -34,8 +34,8 @@ func (f *function) onProbe(r store.Revision, stored time.Time) {
 		return
 	}
 	last := f.latestProbe.Load()
-	probe, err := last.Hear(r, stored) // Hear decodes r.
-	if probe == last {                 // r is a redelivery or a delete marker.
+	probe, err := last.Observe(r, stored) // Hear decodes r.
+	if probe == last {                    // r is a redelivery or a delete marker.
 		return
 	}
 	if err != nil {
@@ -46,13 +46,13 @@ func (f *function) onProbe(r store.Revision, stored time.Time) {
 
 // runLeaseExpiry writes probes and ends expired leases until ctx is canceled.
 func (f *function) runLeaseExpiry(ctx context.Context) {
-	k := machine.NewKeeper(f.started, rand.Float64()) // the random number staggers the replicas' writes
+	k := machine.NewExpirer(f.started, rand.Float64()) // the random number staggers the replicas' writes
 	for {
 		now := time.Now()
-		_, staleErr := f.backends.Doubt(now) // non-nil if the in-memory leases may be out of date
+		_, staleErr := f.backends.Stale(now) // non-nil if the in-memory leases may be out of date
 		// Look decides which leases to end and whether to write a probe. Resolves is true on the
 		// replica that is elected to query DNS, which acts before the other replicas.
-		next, chores := k.Look(machine.Leases{All: f.allLeases, Blind: staleErr != nil, Told: f.latestProbe.Load(), Resolves: f.changed.Load() != nil, Now: now})
+		next, chores := k.Reconcile(machine.Leases{All: f.allLeases, Blind: staleErr != nil, Told: f.latestProbe.Load(), Resolves: f.changed.Load() != nil, Now: now})
 		k = next
 		f.endLeases(ctx, chores.End)
 		wait := max(time.Until(chores.Next), minCheckInterval)
@@ -77,17 +77,17 @@ func (f *function) allLeases(yield func(machine.Item[*machine.Lease]) bool) {
 }
 
 // writeProbe writes a probe. It returns the Keeper's next state and the time to wait before the
-// next check, which is [machine.OpenAgain] if the probe must be retried.
-func (f *function) writeProbe(ctx context.Context, k machine.Keeper, now time.Time) (machine.Keeper, time.Duration) {
+// next check, which is [machine.ProbeRetry] if the probe must be retried.
+func (f *function) writeProbe(ctx context.Context, k machine.Expirer, now time.Time) (machine.Expirer, time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, expiryWriteTimeout)
 	defer cancel()
 	last := f.latestProbe.Load()
 	// Word builds the probe. The bucket's Now is the time on the NATS server's clock.
-	probe := k.Word(last, now, f.Bus.Bucket(runtime.Backends).Now())
+	probe := k.NextProbe(last, now, f.Bus.Bucket(runtime.Backends).Now())
 	if probe.Unsure { // No probe is known, or the last write failed, so read the key's revision first.
 		rev, err := f.leaseLog.Last(ctx, wire.KeyOpen)
 		if err != nil || !rev.Absent() && rev.Revision != probe.Follows {
-			return k, machine.OpenAgain // Retry after the watch has delivered the newer probe.
+			return k, machine.ProbeRetry // Retry after the watch has delivered the newer probe.
 		}
 		probe.Follows = rev.Revision
 	}
@@ -95,24 +95,24 @@ func (f *function) writeProbe(ctx context.Context, k machine.Keeper, now time.Ti
 	// which rejects renewals, therefore rejects the probe too.
 	revision, err := f.leaseLog.Write(ctx, []store.Entry{{Key: wire.KeyOpen, Value: probe.Value, Follows: probe.Follows, Beside: true}})
 	if err != nil {
-		return k.Wrote(probe, classifyProbeError(err)), machine.OpenAgain
+		return k.Wrote(probe, classifyProbeError(err)), machine.ProbeRetry
 	}
 	// Use the new probe immediately, unless the watch has already delivered a newer one.
-	f.latestProbe.CompareAndSwap(last, probe.Told(revision)) // Told converts a written probe to an observed one
-	return k.Wrote(probe, machine.Taken), minCheckInterval   // Taken: the probe was stored
+	f.latestProbe.CompareAndSwap(last, probe.Stored(revision))   // Told converts a written probe to an observed one
+	return k.Wrote(probe, machine.ProbeStored), minCheckInterval // Taken: the probe was stored
 }
 
 // classifyProbeError classifies a failed probe write: Overtaken for a lost race or a missing reply,
 // TooLarge for a probe above the value size limit, and Refused for any other error. Only Refused
 // counts as an outage.
-func classifyProbeError(err error) machine.Fate {
+func classifyProbeError(err error) machine.ProbeResult {
 	switch _, conflict := errors.AsType[*store.Conflict](err); {
-	case conflict, errors.Is(err, store.ErrUnsure):
-		return machine.Overtaken
+	case conflict, errors.Is(err, store.ErrUnacknowledged):
+		return machine.ProbeConflict
 	case wire.AsError(err).Code == wire.TooLarge:
-		return machine.TooLarge
+		return machine.ProbeTooLarge
 	}
-	return machine.Refused
+	return machine.ProbeRefused
 }
 
 // endLeases marks expired leases as ended, with the same write as a deregistration. A conflict

@@ -45,7 +45,7 @@ func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, 
 	for i, name := range names {
 		s := f.currentView(name)
 		line := wire.ServiceLine{Service: name, Source: s.kind(), Status: wire.StatusUnresolved}
-		a, err := machine.Judge(s.snapshot(), f.staleness(s.kind(), now), now) // the answer that a lookup would get
+		a, err := machine.Evaluate(s.snapshot(), f.staleness(s.kind(), now), now) // the answer that a lookup would get
 		switch {
 		case err == nil:
 			line.Status, line.Backends = a.Status, len(a.Backends)

@@ -62,12 +62,12 @@ type function struct {
 
 	// changed queues the names of changed services for the resolver loop. It is non-nil only while
 	// this replica is the resolver.
-	changed atomic.Pointer[runtime.News]
+	changed atomic.Pointer[runtime.ChangeSet]
 
 	// In-memory copies of the buckets, kept current by watches. They are not JetStream mirrors.
 	services  *runtime.Mirror[*machine.Record]
 	backends  *runtime.Mirror[*machine.Lease]
-	published *runtime.Mirror[*machine.Copied] // published answers, from the bucket runtime.Resolved
+	published *runtime.Mirror[*machine.Published] // published answers, from the bucket runtime.Resolved
 
 	records      *store.Store[*machine.Record] // compare-and-set updates of service records
 	leaseStore   *store.Store[*machine.Lease]  // compare-and-set updates of leases
@@ -79,7 +79,7 @@ type function struct {
 	confirmations sync.Map
 	// latestProbe is the last test write that this replica has seen, or nil. Periodic test writes
 	// to the bucket of leases show that backends are able to renew their leases.
-	latestProbe atomic.Pointer[machine.Told]
+	latestProbe atomic.Pointer[machine.LatestProbe]
 
 	answerCache runtime.Recent[*cachedAnswer] // recently computed answers
 	caseIndex   caseIndex                     // finds services regardless of letter case, for DNS
@@ -94,9 +94,9 @@ func New(deps Deps) runtime.Function {
 		// the test writes (see latestProbe) and the DNS confirmations.
 		f.services = runtime.NewMirror(deps.Bus, runtime.Services, machine.DecodeRecord, f.onChange, nil)
 		f.backends = runtime.NewMirror(deps.Bus, runtime.Backends, machine.DecodeLease, f.onChange, nil)
-		f.backends.Own(f.onProbe)
-		f.published = runtime.NewMirror(deps.Bus, runtime.Resolved, machine.DecodeCopied, nil, f.mayExist)
-		f.published.Own(f.onConfirmation)
+		f.backends.OnInternalKey(f.onProbe)
+		f.published = runtime.NewMirror(deps.Bus, runtime.Resolved, machine.DecodePublished, nil, f.mayExist)
+		f.published.OnInternalKey(f.onConfirmation)
 		f.records = runtime.Store(deps.Bus.Bucket(runtime.Services), recordCodec)
 		f.leaseStore = runtime.Store(deps.Bus.Bucket(runtime.Backends), leaseCodec)
 		f.leaseLog, f.publishedLog = deps.Bus.Bucket(runtime.Backends), deps.Bus.Bucket(runtime.Resolved)
@@ -190,19 +190,19 @@ func (f *function) mayExist(service string) bool {
 // of source may be out of date: d.Why is the cause, or nil if they are current. If several buckets
 // are affected, it returns the oldest problem. Kind "" is a service without a known source, which
 // could have leases.
-func (f *function) staleness(kind string, now time.Time) (d machine.Doubt) {
+func (f *function) staleness(kind string, now time.Time) (d machine.Staleness) {
 	consider := func(since time.Time, cause error) {
 		if cause == nil || d.Why != nil && !since.Before(d.Since) {
 			return
 		}
-		d = machine.Doubt{Why: cause, Since: since, Never: since.IsZero()} // Since: when last current; Never: not read yet
+		d = machine.Staleness{Why: cause, Since: since, Never: since.IsZero()} // Since: when last current; Never: not read yet
 	}
-	consider(f.services.Doubt(now))
+	consider(f.services.Stale(now))
 	switch kind {
 	case wire.SourceDNS:
-		consider(f.published.Doubt(now))
+		consider(f.published.Stale(now))
 	case wire.SourceLeases, "":
-		consider(f.backends.Doubt(now))
+		consider(f.backends.Stale(now))
 	}
 	if d.Never {
 		d.Since = f.started
@@ -211,7 +211,7 @@ func (f *function) staleness(kind string, now time.Time) (d machine.Doubt) {
 }
 
 // observe returns this replica's view of a service, and whether the view may be out of date.
-func (f *function) observe(service string, now time.Time) (view, machine.Doubt) {
+func (f *function) observe(service string, now time.Time) (view, machine.Staleness) {
 	s := f.currentView(service)
 	d := f.staleness(s.kind(), now)
 	if d.Why == nil { // A reload may have finished after s was read, so s may predate it. Read it again.
@@ -247,7 +247,7 @@ func (f *function) lookup(ctx context.Context, r *runtime.Request[wire.Lookup], 
 }
 
 // reply responds to a lookup with the answer computed from view s.
-func (f *function) reply(s view, d machine.Doubt, now time.Time, maxAge time.Duration, respond func(any, error)) {
+func (f *function) reply(s view, d machine.Staleness, now time.Time, maxAge time.Duration, respond func(any, error)) {
 	a, err := f.answerFor(s, d, now)
 	if err == nil && maxAge >= 0 {
 		err = a.Within(maxAge) // fails if the answer is older than maxAge
@@ -261,7 +261,7 @@ func (f *function) reply(s view, d machine.Doubt, now time.Time, maxAge time.Dur
 
 // lookupUncached handles a lookup for a service that is not in this replica's memory. Another
 // replica may have just defined the service, so it reads the record from the JetStream leader.
-func (f *function) lookupUncached(ctx context.Context, s view, d machine.Doubt, now time.Time, maxAge time.Duration, respond func(any, error)) {
+func (f *function) lookupUncached(ctx context.Context, s view, d machine.Staleness, now time.Time, maxAge time.Duration, respond func(any, error)) {
 	f.records.ViewThen(ctx, s.service, func(doc store.Result[*machine.Record], err error) {
 		switch {
 		case err != nil:

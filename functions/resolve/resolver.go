@@ -34,7 +34,7 @@ const (
 // register themselves, or both.
 //
 // The resolver runs on one elected replica (Muster server process), for one term of leadership.
-// [machine.Service.Look] is the state machine of one service: it returns the next state and the
+// [machine.Service.Reconcile] is the state machine of one service: it returns the next state and the
 // effects to execute. The resolver executes them and feeds their results back. Only the goroutine
 // of runResolver accesses states and throttledUntil.
 type resolver struct {
@@ -42,8 +42,8 @@ type resolver struct {
 	dns            *dns.Client
 	isLeader       func() bool // reports whether this replica is still the elected resolver
 	electedAt      time.Time
-	changes        *runtime.News // queue of services whose record or leases have changed
-	querySlots     chan struct{} // semaphore for DNS queries
+	changes        *runtime.ChangeSet // queue of services whose record or leases have changed
+	querySlots     chan struct{}      // semaphore for DNS queries
 	results        chan effectResult
 	wg             sync.WaitGroup
 	states         map[string]machine.Service // by service name
@@ -60,7 +60,7 @@ type effectResult struct {
 func (f *function) runResolver(ctx context.Context, isLeader func() bool) {
 	// The DNS client calls May before each query, and sends nothing if it returns false.
 	r := &resolver{
-		function: f, dns: dns.New(dns.Config{May: isLeader}), isLeader: isLeader, electedAt: time.Now(), changes: runtime.NewNews(),
+		function: f, dns: dns.New(dns.Config{May: isLeader}), isLeader: isLeader, electedAt: time.Now(), changes: runtime.NewChangeSet(),
 		querySlots: make(chan struct{}, maxQueries), results: make(chan effectResult, maxQueries), states: map[string]machine.Service{},
 		throttledUntil: map[string]time.Time{},
 	}
@@ -91,7 +91,7 @@ func (f *function) runResolver(ctx context.Context, isLeader func() bool) {
 // reconcileAll reconciles every service that has a record, leases or an entry in r.states. It does
 // nothing while the in-memory records may be out of date, because the answers could be wrong.
 func (r *resolver) reconcileAll(ctx context.Context, now time.Time) {
-	if _, cause := r.services.Doubt(now); cause != nil { // Doubt returns why the records may be out of date.
+	if _, cause := r.services.Stale(now); cause != nil { // Doubt returns why the records may be out of date.
 		return
 	}
 	all := map[string]bool{}
@@ -132,8 +132,8 @@ func (r *resolver) reconcile(ctx context.Context, service string, now time.Time)
 		r.throttledUntil[service] = now.Add(min(time.Duration(n)*throttlePerLease, maxThrottle))
 	}
 	// Sight is the state machine's input. Its Doubt is why the snapshot in Seen may be out of date.
-	next, effects := r.states[service].Look(machine.Sight{
-		Seen: s.snapshot(), Doubt: r.staleness(s.kind(), now), Begun: r.electedAt, Now: now,
+	next, effects := r.states[service].Reconcile(machine.Observation{
+		Snapshot: s.snapshot(), Doubt: r.staleness(s.kind(), now), Begun: r.electedAt, Now: now,
 		Held: r.isLeader(), Free: len(r.querySlots) < cap(r.querySlots),
 	})
 	r.states[service] = next
@@ -164,7 +164,7 @@ func (r *resolver) sendResult(ctx context.Context, service string, apply func(ma
 }
 
 // queryDNS resolves q and sends the result to the resolver loop.
-func (r *resolver) queryDNS(ctx context.Context, service string, q *machine.Question) {
+func (r *resolver) queryDNS(ctx context.Context, service string, q *machine.Query) {
 	queryCtx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	result := r.dns.Ask(queryCtx, q.Name, q.Servers)
@@ -173,8 +173,8 @@ func (r *resolver) queryDNS(ctx context.Context, service string, q *machine.Ques
 		// q.Of identifies, was redefined, or because leadership was lost. The random number is for
 		// jitter.
 		next, ok := s.Answered(q.Of, result, r.isLeader(), rand.Float64(), time.Now())
-		before, _ := s.Says() // Says returns the status and the number of backends.
-		if after, backends := next.Says(); ok && after != before {
+		before, _ := s.Status() // Says returns the status and the number of backends.
+		if after, backends := next.Status(); ok && after != before {
 			r.Log.Info("service DNS status changed", "service", service, "old", before, "new", after, "backends", backends, "reason", result.Reason)
 		}
 		return next
@@ -249,7 +249,7 @@ func (r *resolver) writePublished(ctx context.Context, service string, w *machin
 }
 
 // writeConfirmation stores when DNS last returned the service's answer, in a key with the TTL
-// machine.ConfirmedKept, and reports whether it succeeded. After a failure, a later [machine.Write]
+// machine.ConfirmationTTL, and reports whether it succeeded. After a failure, a later [machine.Write]
 // requests the confirmation again, even if DNS was not queried again.
 func (r *resolver) writeConfirmation(ctx context.Context, service string, w *machine.Write) bool {
 	if !r.isLeader() {
@@ -257,7 +257,7 @@ func (r *resolver) writeConfirmation(ctx context.Context, service string, w *mac
 	}
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	return r.Bus.Put(ctx, wire.BucketResolved, wire.ConfirmedKey(service), w.Confirmation(time.Now()), machine.ConfirmedKept) == nil
+	return r.Bus.Put(ctx, wire.BucketResolved, wire.ConfirmedKey(service), w.Confirmation(time.Now()), machine.ConfirmationTTL) == nil
 }
 
 // deletePublished deletes the published answer and the confirmation of a removed service. The
@@ -284,6 +284,6 @@ func (f *function) campaign(ctx context.Context) {
 			return
 		}
 	}
-	// runtime.Chair is a leader election on one key. Hold calls runResolver once for each term.
-	runtime.Chair{Log: f.publishedLog, Key: wire.KeyResolver, Name: "resolver", Say: f.Log}.Hold(ctx, f.runResolver)
+	// runtime.Election is a leader election on one key. Hold calls runResolver once for each term.
+	runtime.Election{Log: f.publishedLog, Key: wire.KeyResolver, Name: "resolver", Say: f.Log}.Hold(ctx, f.runResolver)
 }

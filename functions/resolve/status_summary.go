@@ -11,7 +11,7 @@ import (
 // statusSummary defines the "services" section of `muster status` and of the web dashboard. Those
 // programs call Look (summarize) in their own process. It gets its data by sending requests to the
 // service discovery operations listed in Ops. More is the command that lists all services.
-var statusSummary = &spec.Glance{Title: "services", More: "muster resolve services", Ops: []string{"services", "lookup"}, Look: summarize}
+var statusSummary = &spec.StatusSection{Title: "services", More: "muster resolve services", Ops: []string{"services", "lookup"}, Look: summarize}
 
 // summarize pages through all services, counts them by status, and adds a finding (a graded status
 // entry) for each one that is not healthy. For a stale service it also calls lookup to get the
@@ -36,10 +36,10 @@ func summarize(ctx context.Context, call spec.AskOp) (s spec.Summary, err error)
 }
 
 // findingFor grades one service. Only a service with a fresh, non-empty list of backends is healthy
-// (spec.Well); any other is faulty (spec.Wrong). A service's source, such as DNS, supplies that
+// (spec.Healthy); any other is faulty (spec.Faulty). A service's source, such as DNS, supplies that
 // list. The field More is the command that shows details.
 func findingFor(line wire.ServiceLine) spec.Finding {
-	f := spec.Finding{Name: line.Service, State: line.Status, Grade: spec.Wrong, More: "muster resolve lookup " + line.Service}
+	f := spec.Finding{Name: line.Service, State: line.Status, Grade: spec.Faulty, More: "muster resolve lookup " + line.Service}
 	switch {
 	case line.Error != "":
 		f.State, f.Detail = "unreadable", "its record cannot be read"
@@ -56,7 +56,7 @@ func findingFor(line wire.ServiceLine) spec.Finding {
 			f.Detail += "; its source (" + line.Source + ") lists none"
 		}
 	default:
-		f.Grade = spec.Well
+		f.Grade = spec.Healthy
 	}
 	return f
 }

@@ -18,7 +18,7 @@ type view struct {
 	service string
 	record  *runtime.Item[*machine.Record] // the service's definition and last DNS answer; nil if there is none
 	// the backends as published by the replica that is elected to query DNS; may be nil
-	published *runtime.Item[*machine.Copied]
+	published *runtime.Item[*machine.Published]
 	leases    []runtime.Item[*machine.Lease] // the leases of registered backends
 	confirmed *machine.Confirmed             // when DNS last returned the answer in record; may be nil
 }
@@ -86,8 +86,8 @@ func (v view) identical(o view) bool {
 }
 
 // snapshot converts the view into the input from which package machine computes a lookup's answer.
-func (v view) snapshot() machine.Seen {
-	s := machine.Seen{Service: v.service, Leases: toMachineItems(v.leases), Confirmed: v.confirmed}
+func (v view) snapshot() machine.Snapshot {
+	s := machine.Snapshot{Service: v.service, Leases: toMachineItems(v.leases), Confirmed: v.confirmed}
 	if v.record != nil {
 		s.Record = new(toMachineItem(*v.record))
 	}

@@ -61,11 +61,11 @@ const syncTimeout = 2 * time.Second
 // observe sets pass.Now, and pass.Sights to one observation of each hive of the reconcile pass. The
 // observations reflect every write that completed before the call. Reports are synced before
 // declarations, so that no report refers to a declaration revision that is not cached yet.
-func (c *driverCache) observe(ctx context.Context, pass *machine.Look) error {
+func (c *driverCache) observe(ctx context.Context, pass *machine.Pass) error {
 	c.used.Store(true)
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	now, agents := c.now(), pass.Plan.Lens() // the agents (workloads) that the rollout changes
+	now, agents := c.now(), pass.Plan.Observer() // the agents (workloads) that the rollout changes
 	if err := cmp.Or(c.reported.Sync(ctx), c.declared.Sync(ctx)); err != nil {
 		return err
 	}

@@ -96,7 +96,7 @@ func withCancelHint(name string, err error) error {
 // Removing a rollout that does not exist succeeds.
 func (f *function) remove(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	name := r.IDs[0]
-	result, err := f.records.UpdateAlone(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
+	result, err := f.records.UpdateAlone(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Decision, err error) {
 		switch {
 		case !doc.Exists():
 			return v, nil
@@ -107,7 +107,7 @@ func (f *function) remove(ctx context.Context, r *spec.Request[struct{}]) (any, 
 		// the store saves atomically with the record's tombstone (Verdict.With). The header from
 		// saveWith purges the record's earlier revisions.
 		blocks, err := f.deleteBlocks(ctx, name, 0)
-		return store.Verdict{Removed: true, MarkerTTL: tombstoneTTL, Header: saveWith(doc, nil).Header, With: blocks}, err
+		return store.Decision{Removed: true, MarkerTTL: tombstoneTTL, Header: saveWith(doc, nil).Header, With: blocks}, err
 	})
 	if codeOf(err) == wire.CorruptRecord {
 		result.Changed, err = true, f.removeCorrupt(ctx, name, err)

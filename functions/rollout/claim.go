@@ -24,7 +24,7 @@ import (
 // same key, so the calls of updateClaiming in one process run one at a time, instead of conflicting
 // and retrying.
 func (f *function) updateClaiming(
-	ctx context.Context, name string, from store.Origin, decide func(*machine.Record, store.Position) (store.Verdict, error),
+	ctx context.Context, name string, from store.Origin, decide func(*machine.Record, store.Position) (store.Decision, error),
 ) (store.Result[*machine.Record], error) {
 	select {
 	case f.claimLock <- struct{}{}:

@@ -45,7 +45,7 @@ var startCommand = spec.Command{
 
 // statusSection describes the rollouts section of "muster status". More is the command that shows
 // details, and Look builds the section by calling the ops in Ops.
-var statusSection = &spec.Glance{Title: "rollouts", More: "muster rollout list", Ops: []string{"list", "status"}, Look: summarize}
+var statusSection = &spec.StatusSection{Title: "rollouts", More: "muster rollout list", Ops: []string{"list", "status"}, Look: summarize}
 
 // summarize builds the rollouts section: the number of rollouts in each state, and the progress of
 // the first few that have not ended. call sends a request to an op of the rollout service.
@@ -94,10 +94,10 @@ func fetchSummary(ctx context.Context, call spec.AskOp) (*wire.RolloutSummary, e
 func gradeOf(state wire.RolloutStage) spec.Grade {
 	switch state {
 	case wire.RolloutDone, wire.RolloutReturned, wire.RolloutCancelled, wire.RolloutSuperseded:
-		return spec.Well
+		return spec.Healthy
 	case wire.RolloutRunning, wire.RolloutPaused, wire.RolloutReturning:
-		return spec.UnderWay
+		return spec.InProgress
 	case wire.RolloutHalted:
 	}
-	return spec.Wrong
+	return spec.Faulty
 }

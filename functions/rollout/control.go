@@ -55,7 +55,7 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 			update = f.records.UpdateAlone
 		}
 		var previous machine.Record
-		result, err := update(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
+		result, err := update(ctx, name, r.Origin, func(doc *machine.Record, _ store.Position) (v store.Decision, err error) {
 			previous = *doc
 			next := previous
 			var extra []store.Entry // other keys to write atomically with the record

@@ -86,7 +86,7 @@ func (f *function) step(ctx context.Context, name string, a spec.Attempt) spec.P
 // reconcile runs one pass over base, the rollout's current record. changed reports whether it saved
 // a new revision.
 func (f *function) reconcile(ctx context.Context, cache *driverCache, name string, base store.Result[*machine.Record]) (changed bool, err error) {
-	l := machine.Look{Record: *base.Doc} // the working state of this pass
+	l := machine.Pass{Record: *base.Doc} // the working state of this pass
 	// The progress of the hives is stored in blocks, under keys of their own.
 	cached, _ := cache.blocks.Load(name)
 	cachedBlocks, _ := cached.([]block)
@@ -99,7 +99,7 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 		// blocks also fail verification if another replica has just saved a newer record; the
 		// compare-and-set in save then writes nothing.
 		l.Ticking, l.Tally.WaitingFor = false, "an operator to repair the stored rollout: "+wire.AsError(err).Message
-		if l.Newsworthy(base.Doc) { // the record differs enough to be worth saving
+		if l.NeedsSave(base.Doc) { // the record differs enough to be worth saving
 			return f.save(ctx, name, base, &l.Record, nil)
 		}
 	}
@@ -111,8 +111,8 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 	if err := cache.observe(ctx, &l); err != nil {
 		return false, err
 	}
-	var answers []machine.Answer
-	if orders := l.Orders(); len(orders) > 0 { // the requests to send in this pass
+	var answers []machine.Result
+	if orders := l.Requests(); len(orders) > 0 { // the requests to send in this pass
 		if answers, err = f.executeOrders(ctx, name, &l, orders); err != nil {
 			f.logPassError(ctx, cache, name, err)
 		}
@@ -127,7 +127,7 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 		}
 	}
 	writes := changedBlockWrites(name, &l.Record, blocks, l.Hives)
-	if len(writes) == 0 && !l.Newsworthy(base.Doc) {
+	if len(writes) == 0 && !l.NeedsSave(base.Doc) {
 		return false, nil
 	}
 	if !l.Active() { // halted or ended
@@ -145,9 +145,9 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 // not forgotten: the next pass finds them in the history of each hive's desired state.
 func (f *function) save(ctx context.Context, name string, base store.Result[*machine.Record], next *machine.Record, extra []store.Entry) (bool, error) {
 	attempted := false
-	result, err := f.records.UpdateAlone(ctx, name, store.Origin{}, func(doc *machine.Record, at store.Position) (store.Verdict, error) {
+	result, err := f.records.UpdateAlone(ctx, name, store.Origin{}, func(doc *machine.Record, at store.Position) (store.Decision, error) {
 		if at.Revision != base.Revision || attempted { // a second call means that a key in extra had a conflict
-			return store.Verdict{}, nil // write nothing
+			return store.Decision{}, nil // write nothing
 		}
 		*doc, attempted = *next, true
 		return saveWith(next, extra), nil
@@ -160,8 +160,8 @@ func (f *function) save(ctx context.Context, name string, base store.Result[*mac
 
 // saveWith returns the store's instruction to write record r atomically with the entries in extra.
 // For an ended rollout, the write also purges the record's earlier revisions.
-func saveWith(r *machine.Record, extra []store.Entry) store.Verdict {
-	v := store.Verdict{Changed: true, With: extra}
+func saveWith(r *machine.Record, extra []store.Entry) store.Decision {
+	v := store.Decision{Changed: true, With: extra}
 	if r.Ended() {
 		v.Header = map[string]string{wire.HeaderRollup: wire.RollupSubject}
 	}

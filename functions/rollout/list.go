@@ -68,11 +68,11 @@ func summaryOf(lines []wire.RolloutLine) *wire.RolloutSummary {
 	byGrade := map[spec.Grade][]wire.RolloutLine{}
 	for _, line := range lines {
 		s.Counts[stateLabel(line)]++
-		if grade := gradeOf(line.State); grade != spec.Well {
+		if grade := gradeOf(line.State); grade != spec.Healthy {
 			byGrade[grade] = append(byGrade[grade], line)
 		}
 	}
-	unfinished := slices.Concat(byGrade[spec.Wrong], byGrade[spec.UnderWay])
+	unfinished := slices.Concat(byGrade[spec.Faulty], byGrade[spec.InProgress])
 	s.Unfinished = append([]wire.RolloutLine{}, unfinished[:min(len(unfinished), spec.FindingsMax)]...)
 	return s
 }

@@ -114,7 +114,7 @@ type supersededResult struct {
 // endIfSuperseded ends a halted rollout once later rollouts have taken over its hives. l is the
 // working state of a reconcile pass. endIfSuperseded runs in every pass of a halted rollout, but
 // reads the other rollouts' hives only when this rollout or a related one has changed.
-func (f *function) endIfSuperseded(ctx context.Context, cache *driverCache, name string, l *machine.Look) error {
+func (f *function) endIfSuperseded(ctx context.Context, cache *driverCache, name string, l *machine.Pass) error {
 	related, err := f.catalog.related(ctx, name, &l.Record)
 	if err != nil || len(related) == 0 {
 		return err

@@ -13,7 +13,7 @@ import (
 	"muster/wire"
 )
 
-// This file executes the orders ([machine.Order]) of one reconcile pass ([machine.Look]) of a
+// This file executes the orders ([machine.Request]) of one reconcile pass ([machine.Pass]) of a
 // rollout, which changes agents (workloads) on many hives (managed hosts). Each order concerns one
 // hive and becomes requests to the declare function. That NATS service owns the declaration
 // (desired state) of each hive, and the history of its revisions. Each write carries a request ID
@@ -39,10 +39,10 @@ func declareSubjects() []spec.Ask {
 
 // executeOrders concurrently executes orders for the named rollout. It returns the results
 // (answers) of the orders that completed, even if it also returns an error.
-func (f *function) executeOrders(ctx context.Context, name string, pass *machine.Look, orders []machine.Order) ([]machine.Answer, error) {
+func (f *function) executeOrders(ctx context.Context, name string, pass *machine.Pass, orders []machine.Request) ([]machine.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
-	answers, start := make([]machine.Answer, len(orders)), time.Now()
+	answers, start := make([]machine.Result, len(orders)), time.Now()
 	err := parallel.ForEach(len(orders), maxConcurrentOrders, func(i int) (err error) {
 		if time.Since(start) > orderStartWindow {
 			return nil
@@ -52,31 +52,31 @@ func (f *function) executeOrders(ctx context.Context, name string, pass *machine
 			request: f.Ask, declarations: f.Wanted, rolloutName: name, rollout: &pass.Record,
 			hive: pass.Hives[o.Hive], observedRevision: pass.Sights[o.Hive].Revision,
 		}
-		e.Order, e.At = o, e.hive.At
+		e.Request, e.At = o, e.hive.At
 		switch o.Verb {
 		case machine.Check:
 			err = e.readHistory(ctx)
-		case machine.Forth:
+		case machine.Write:
 			err = e.applyChange(ctx)
-		case machine.CallOff:
+		case machine.Abandon:
 			err = e.cancelChange(ctx)
 		case machine.Undo:
 			err = e.rollBack(ctx)
 		}
 		if err == nil {
-			answers[i] = e.Answer
+			answers[i] = e.Result
 		}
 		return err
 	})
 	// Verb 0: the order failed or was not started
-	return slices.DeleteFunc(answers, func(a machine.Answer) bool { return a.Verb == 0 }), err
+	return slices.DeleteFunc(answers, func(a machine.Result) bool { return a.Verb == 0 }), err
 }
 
 // execution is the state of one order while it is executed. Its methods fill in the embedded
 // Answer: At is the revision up to which the hive's history has been read, Forth and Back are the
 // revisions of the rollout's change and rollback, and Left is the reason to skip the hive.
 type execution struct {
-	machine.Answer
+	machine.Result
 	request          Ask       // sends a request to the declare function
 	declarations     store.Log // the KV bucket of declarations
 	rolloutName      string
@@ -134,7 +134,7 @@ func (e *execution) readHistory(ctx context.Context) error {
 			if line.Revision <= alreadyRead {
 				return nil
 			}
-			e.rollout.Read(&e.Answer, line) // records the rollout's own write, or another writer's change to its agents
+			e.rollout.Read(&e.Result, line) // records the rollout's own write, or another writer's change to its agents
 		}
 		if query.Before = page.Next; page.Next == 0 {
 			// The history ends before reaching alreadyRead, so another writer's change may have
@@ -160,7 +160,7 @@ func (e *execution) applyChange(ctx context.Context) error {
 				return err
 			}
 		}
-		reply, err := e.write(ctx, "apply", e.rollout.ForthID(), wire.Apply{Agents: e.rollout.Plan.Agents, IfRevision: &e.At, Reply: wire.ReplyBrief})
+		reply, err := e.write(ctx, "apply", e.rollout.ChangeID(), wire.Apply{Agents: e.rollout.Plan.Agents, IfRevision: &e.At, Reply: wire.ReplyBrief})
 		switch code := codeOf(err); {
 		case err == nil && reply.Changed:
 			e.At, e.Forth = reply.Revision, reply.Revision
@@ -183,7 +183,7 @@ func (e *execution) applyChange(ctx context.Context) error {
 // change with the same request ID. The declare function executes only the first of the two, and the
 // history shows which that was.
 func (e *execution) cancelChange(ctx context.Context) error {
-	_, err := e.write(ctx, "apply", e.rollout.ForthID(), wire.Apply{Agents: map[string]*wire.Agent{}, Reply: wire.ReplyBrief})
+	_, err := e.write(ctx, "apply", e.rollout.ChangeID(), wire.Apply{Agents: map[string]*wire.Agent{}, Reply: wire.ReplyBrief})
 	if code := codeOf(err); err != nil && code != wire.RequestIDReused && code != wire.CorruptRecord {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 // sends requests to declare, the service that owns the hive's declaration (desired state) and its
 // revision history. e.hive.Made is the revision in which the rollout wrote its change, and BackID
 // is the request ID (idempotency key) of the rollback. The methods record their outcome in the
-// [machine.Answer] that e embeds:
+// [machine.SledReply] that e embeds:
 //
 //	Back     the revision of the rollback; 0 if there is none
 //	At       the revision up to which the hive's history has been read
@@ -34,7 +34,7 @@ func (e *execution) rollBack(ctx context.Context) error {
 		return nil
 	}
 	e.Partial = superseded
-	reply, err := e.write(ctx, "undo", e.rollout.BackID(), wire.Undo{Revision: e.hive.Made, Agents: agents, Reply: wire.ReplyBrief})
+	reply, err := e.write(ctx, "undo", e.rollout.RollbackID(), wire.Undo{Revision: e.hive.Made, Agents: agents, Reply: wire.ReplyBrief})
 	switch code := codeOf(err); {
 	case err == nil:
 		if e.Back = reply.Revision; reply.Changed {
@@ -85,7 +85,7 @@ func (e *execution) rollBackByValue(ctx context.Context, agents []string) error 
 			return nil
 		}
 		var reply wire.Declaration
-		reply, err = e.write(ctx, "apply", e.rollout.BackID(), wire.Apply{Agents: request, IfRevision: &stored.Revision, Reply: wire.ReplyBrief})
+		reply, err = e.write(ctx, "apply", e.rollout.RollbackID(), wire.Apply{Agents: request, IfRevision: &stored.Revision, Reply: wire.ReplyBrief})
 		if err == nil {
 			e.At, e.Back, e.Partial = reply.Revision, reply.Revision, e.Partial || skipped
 		}

@@ -119,7 +119,7 @@ func New(deps Deps) spec.Function {
 			}, f.status),
 			transitionOp("pause", "stops changing hives until the rollout is resumed", (*machine.Record).Pause),
 			transitionOp("resume", "continues a paused or halted rollout", (*machine.Record).Resume),
-			transitionOp("return", "rolls back the changes of a rollout", (*machine.Record).Return),
+			transitionOp("return", "rolls back the changes of a rollout", (*machine.Record).RollBack),
 			spec.NewOp[struct{}, wire.RolloutStatus](spec.Op{
 				Name: "cancel", IDs: ids, Changes: true, Added: true, Command: namedCommand, Codes: transitionCodes,
 				Description: "ends a rollout and leaves its hives as they are",

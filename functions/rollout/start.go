@@ -40,7 +40,7 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 		origin.MemoKey = "" // a dry run must not store an idempotency record
 	}
 	// The callback runs in a compare-and-set loop. Returning the zero v writes nothing.
-	result, err := f.updateClaiming(ctx, name, origin, func(doc *machine.Record, _ store.Position) (v store.Verdict, err error) {
+	result, err := f.updateClaiming(ctx, name, origin, func(doc *machine.Record, _ store.Position) (v store.Decision, err error) {
 		switch nameInUse := doc.Exists() && !doc.Ended(); {
 		case nameInUse && doc.Digest == digest:
 			return v, nil

@@ -88,7 +88,7 @@ func describe(users *wire.SecretUsers, restored bool) string {
 	return text + "; to roll out the newest, run " + strings.Join(commands, " and ")
 }
 
-var statusSection = &spec.Glance{Title: "secrets", More: listCommand, Ops: []string{"list"}, Optional: true, Look: summarize}
+var statusSection = &spec.StatusSection{Title: "secrets", More: listCommand, Ops: []string{"list"}, Optional: true, Look: summarize}
 
 const listCommand = "muster secret list"
 
@@ -102,10 +102,10 @@ func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err erro
 			return sum, err
 		}
 		for _, s := range page.Secrets {
-			finding := spec.Finding{Name: s.Secret, Grade: spec.UnderWay, Detail: s.Warning, More: listCommand + " --names " + s.Secret}
+			finding := spec.Finding{Name: s.Secret, Grade: spec.InProgress, Detail: s.Warning, More: listCommand + " --names " + s.Secret}
 			switch {
 			case s.Error != "":
-				finding.State, finding.Grade, finding.Detail = "unreadable", spec.Wrong, "its record cannot be decoded"
+				finding.State, finding.Grade, finding.Detail = "unreadable", spec.Faulty, "its record cannot be decoded"
 			case s.Outdated != nil:
 				finding.State, finding.Since = "not rolled out", s.Set
 			case s.Warning != "":

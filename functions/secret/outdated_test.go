@@ -94,7 +94,7 @@ func TestOutdatedUsers(t *testing.T) {
 		}
 		f.put(wire.BucketWanted, "h1", `{"agents":{"web":{"state":"up","config":%s},"db":{"state":"up","config":%s}}}`, old, newest)
 		const want = "an older version is in use by app web; to roll out the newest, run muster app restart web"
-		if found := f.findings(); len(found) != 1 || found[0].Detail != want || found[0].Grade != spec.UnderWay {
+		if found := f.findings(); len(found) != 1 || found[0].Detail != want || found[0].Grade != spec.InProgress {
 			f.t.Errorf("status: %v", found)
 		}
 		f.put(wire.BucketWanted, "h1", `{"agents":{"web":{"state":"up","config":%s}}}`, newest)

@@ -96,7 +96,7 @@ func (f *function) set(ctx context.Context, r *runtime.Request[wire.Raw]) (any, 
 	} else if len(value) > wire.SecretMax {
 		return nil, store.TooLarge("the secret", len(value), wire.SecretMax)
 	}
-	result, err := f.records.UpdateAlone(ctx, name, r.Origin, func(secret *record, _ store.Position) (v store.Verdict, err error) {
+	result, err := f.records.UpdateAlone(ctx, name, r.Origin, func(secret *record, _ store.Position) (v store.Decision, err error) {
 		if secret.Newest != "" {
 			stored, err := store.Read(ctx, f.bucket, valueKey(name, secret.Newest))
 			if err != nil || !stored.Absent() && bytes.Equal(stored.Value, value) {
@@ -106,7 +106,7 @@ func (f *function) set(ctx context.Context, r *runtime.Request[wire.Raw]) (any, 
 		if err := secret.add(version{ID: strings.ToLower(rand.Text()[:12]), Set: f.bucket.Now().UTC(), By: r.Origin.By}); err != nil {
 			return v, err
 		}
-		return store.Verdict{Changed: true, With: []store.Entry{{Key: valueKey(name, secret.Newest), Value: value}}}, nil
+		return store.Decision{Changed: true, With: []store.Entry{{Key: valueKey(name, secret.Newest), Value: value}}}, nil
 	})
 	if err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func (f *function) set(ctx context.Context, r *runtime.Request[wire.Raw]) (any, 
 
 func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (any, error) {
 	name := r.IDs[0]
-	result, err := f.records.UpdateAlone(ctx, name, r.Origin, func(secret *record, at store.Position) (v store.Verdict, err error) {
+	result, err := f.records.UpdateAlone(ctx, name, r.Origin, func(secret *record, at store.Position) (v store.Decision, err error) {
 		if at.Revision == 0 {
 			return v, nil
 		}
@@ -129,7 +129,7 @@ func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (an
 		if holder := used.SecretHolder(name); holder != "" {
 			return v, wire.Errorf(wire.InUse, "secret %s is in use by %s", name, holder)
 		}
-		return store.Verdict{Removed: true, With: valueDeletions(name, secret.Versions)}, nil
+		return store.Decision{Removed: true, With: valueDeletions(name, secret.Versions)}, nil
 	})
 	return wire.SecretChanged{Secret: name, Changed: result.Changed}, err
 }
@@ -201,7 +201,7 @@ func (f *function) age(ctx context.Context, scan func() (references.InUse, error
 	now := f.bucket.Now()
 	var used references.InUse
 	for _, name := range names {
-		_, updateErr := f.records.UpdateAlone(ctx, name, store.Origin{}, func(secret *record, _ store.Position) (v store.Verdict, _ error) {
+		_, updateErr := f.records.UpdateAlone(ctx, name, store.Origin{}, func(secret *record, _ store.Position) (v store.Decision, _ error) {
 			if len(secret.Versions) > 1 && used == nil && err == nil {
 				used, err = scan()
 			}
@@ -209,7 +209,7 @@ func (f *function) age(ctx context.Context, scan func() (references.InUse, error
 				return v, nil
 			}
 			expired, changed := secret.age(func(id string) bool { return used.Holder(references.SecretKey(name, id)) != "" }, now)
-			return store.Verdict{Changed: changed, With: valueDeletions(name, expired)}, nil
+			return store.Decision{Changed: changed, With: valueDeletions(name, expired)}, nil
 		})
 		if updateErr != nil && wire.AsError(updateErr).Code != wire.CorruptRecord {
 			return errors.Join(err, updateErr)

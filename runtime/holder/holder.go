@@ -48,8 +48,8 @@ const (
 	maxShares = 8 * baseShares
 )
 
-// Sign is the heartbeat that replicas broadcast to each other.
-type Sign struct {
+// Heartbeat is the heartbeat that replicas broadcast to each other.
+type Heartbeat struct {
 	ID     string `json:"id"`              // the sender
 	Holds  bool   `json:"holds,omitzero"`  // the sender is the holder
 	Shares int    `json:"shares,omitzero"` // the sender's number of extra subscriptions per operation
@@ -57,7 +57,7 @@ type Sign struct {
 }
 
 // outranks reports whether s remains the holder when both s and other claim the role.
-func (s Sign) outranks(other Sign) bool {
+func (s Heartbeat) outranks(other Heartbeat) bool {
 	if s.Shares != other.Shares {
 		return s.Shares > other.Shares
 	}
@@ -65,7 +65,7 @@ func (s Sign) outranks(other Sign) bool {
 }
 
 // Replica is the election state of one replica. It is an immutable value that does no I/O: methods
-// return the updated state. Pass incoming heartbeats to [Replica.Hear], and call [Replica.Look] to
+// return the updated state. Pass incoming heartbeats to [Replica.Receive], and call [Replica.Tick] to
 // find out what to do next.
 type Replica struct {
 	id            string
@@ -79,7 +79,7 @@ type Replica struct {
 
 // peer is the latest heartbeat of another replica and the time it was received.
 type peer struct {
-	Sign
+	Heartbeat
 	seen time.Duration
 }
 
@@ -88,8 +88,8 @@ func New(id string, now time.Duration) Replica {
 	return Replica{id: id, holderSeen: now, nextHeartbeat: now}
 }
 
-// Hear records a heartbeat that was received at now.
-func (r Replica) Hear(s Sign, now time.Duration) Replica {
+// Receive records a heartbeat that was received at now.
+func (r Replica) Receive(s Heartbeat, now time.Duration) Replica {
 	last, known := r.peers[s.ID]
 	if s.ID == r.id || s.ID == "" {
 		return r
@@ -124,27 +124,27 @@ func (r Replica) Busy(now time.Duration) Replica {
 	return r
 }
 
-// Linked records a reconnect to NATS. It forgets all peers and restarts the holder timeout, because
+// Reconnected records a reconnect to NATS. It forgets all peers and restarts the holder timeout, because
 // heartbeats may have been missed while the connection was down.
-func (r Replica) Linked(now time.Duration) Replica {
+func (r Replica) Reconnected(now time.Duration) Replica {
 	r.peers, r.holderSeen, r.nextHeartbeat = nil, now, now
 	return r
 }
 
-// Look expires silent peers and runs the election. It returns the updated state and the actions to
+// Tick expires silent peers and runs the election. It returns the updated state and the actions to
 // take. A replica that has no live peer and no lost holder to replace does not become the holder.
-func (r Replica) Look(now time.Duration) (Replica, Do) {
+func (r Replica) Tick(now time.Duration) (Replica, Actions) {
 	for id, lost := range r.lostHolders {
 		if now-lost.seen >= orphanTimeout {
 			r.lostHolders = withoutPeer(r.lostHolders, id)
 		}
 	}
-	holder, hasLowestID := Sign{}, true
+	holder, hasLowestID := Heartbeat{}, true
 	for id, p := range r.peers {
 		switch silent := now - p.seen; {
 		case p.Holds && silent <= holderTimeout:
 			if holder.ID == "" || p.outranks(holder) {
-				holder = p.Sign
+				holder = p.Heartbeat
 			}
 		case p.Holds:
 			r.lostHolders = withPeer(r.lostHolders, p)
@@ -164,7 +164,7 @@ func (r Replica) Look(now time.Duration) (Replica, Do) {
 		r.holds = true
 	}
 	heartbeat := r.heartbeat(now)
-	do := Do{Shares: heartbeat.Shares, Wait: holderInterval, Helps: r.holds || holder.Shares == 0}
+	do := Actions{Shares: heartbeat.Shares, Wait: holderInterval, Helps: r.holds || holder.Shares == 0}
 	if heartbeat != before || now >= r.nextHeartbeat {
 		do.Say, r.nextHeartbeat = &heartbeat, now+peerInterval
 		if r.holds {
@@ -191,8 +191,8 @@ func withoutPeer(peers map[string]peer, id string) map[string]peer {
 }
 
 // heartbeat returns the heartbeat that describes r at now.
-func (r Replica) heartbeat(now time.Duration) Sign {
-	s := Sign{ID: r.id, Holds: r.holds}
+func (r Replica) heartbeat(now time.Duration) Heartbeat {
+	s := Heartbeat{ID: r.id, Holds: r.holds}
 	if r.holds && now >= r.busyUntil {
 		s.Shares = baseShares
 		if len(r.peers)+1 >= largeGroup {
@@ -205,13 +205,13 @@ func (r Replica) heartbeat(now time.Duration) Sign {
 	return s
 }
 
-// Bye returns the final heartbeat, to be sent at shutdown.
-func (r Replica) Bye() Sign { return Sign{ID: r.id, Bye: true} }
+// FinalHeartbeat returns the final heartbeat, to be sent at shutdown.
+func (r Replica) FinalHeartbeat() Heartbeat { return Heartbeat{ID: r.id, Bye: true} }
 
-// Do holds the actions that [Replica.Look] asks the replica to take.
-type Do struct {
-	Say    *Sign // heartbeat to broadcast, or nil
-	Shares int   // number of extra subscriptions to maintain per operation
+// Actions holds the actions that [Replica.Tick] asks the replica to take.
+type Actions struct {
+	Say    *Heartbeat // heartbeat to broadcast, or nil
+	Shares int        // number of extra subscriptions to maintain per operation
 
 	// Helps reports whether the replica should consume triggers, which are requests queued in a
 	// stream. It is true for the holder, and for all replicas while no holder has extra

@@ -22,11 +22,11 @@ type simulation struct {
 
 type simReplica struct {
 	Replica
-	do          Do
+	do          Actions
 	frozenFor   time.Duration // total time frozen, during which its clock is paused
 	frozen      bool
 	partitioned bool // neither sends nor receives heartbeats
-	inbox       []Sign
+	inbox       []Heartbeat
 }
 
 const step = 50 * time.Millisecond
@@ -38,7 +38,7 @@ func (w *simulation) start() {
 	w.replicas = append(w.replicas, &simReplica{Replica: New(id, w.now)})
 }
 
-func (w *simulation) broadcast(from *simReplica, s Sign) {
+func (w *simulation) broadcast(from *simReplica, s Heartbeat) {
 	for _, r := range w.replicas {
 		if r != from && !from.partitioned && !r.partitioned && !w.lose() {
 			r.inbox = append(r.inbox, s)
@@ -55,10 +55,10 @@ func (w *simulation) step() {
 		}
 		now := w.now - r.frozenFor
 		for _, s := range r.inbox {
-			r.Replica = r.Hear(s, now)
+			r.Replica = r.Receive(s, now)
 		}
 		r.inbox = nil
-		r.Replica, r.do = r.Look(now)
+		r.Replica, r.do = r.Tick(now)
 		if r.do.Say != nil {
 			w.broadcast(r, *r.do.Say)
 		}
@@ -76,7 +76,7 @@ func (w *simulation) stop(i int, bye bool) {
 	r := w.replicas[i]
 	w.replicas = slices.Delete(w.replicas, i, i+1)
 	if bye && !r.frozen {
-		w.broadcast(r, r.Bye())
+		w.broadcast(r, r.FinalHeartbeat())
 	}
 }
 
@@ -221,7 +221,7 @@ func TestHolder_ThereIsOne(t *testing.T) {
 			case what == "cut":
 				r.partitioned = !r.partitioned
 				if !r.partitioned {
-					r.Replica = r.Linked(w.now - r.frozenFor)
+					r.Replica = r.Reconnected(w.now - r.frozenFor)
 				}
 			case what == "busy":
 				r.Replica = r.Busy(w.now - r.frozenFor)
@@ -232,7 +232,7 @@ func TestHolder_ThereIsOne(t *testing.T) {
 		for _, r := range w.replicas {
 			r.frozen = false
 			if r.partitioned {
-				r.partitioned, r.Replica = false, r.Linked(w.now-r.frozenFor)
+				r.partitioned, r.Replica = false, r.Reconnected(w.now-r.frozenFor)
 			}
 		}
 		w.run(overloadCooldown + convergeTime)

@@ -161,7 +161,7 @@ func TestSync_KnowsWhatIsStored(t *testing.T) {
 						r.must(stream.Purge(t.Context(), jetstream.WithPurgeSubject(r.subject(key))))
 						delete(r.want, key)
 					case 7:
-						r.send(wire.MemoKey("set", nil, key), "no record", nil)
+						r.send(wire.IdempotencyKey("set", nil, key), "no record", nil)
 					default:
 						r.put(1, func(int) int { return n })
 					}

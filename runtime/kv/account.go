@@ -41,8 +41,8 @@ func NewAccount(l *link.Link, replicas int) *Account {
 // Link returns the account's NATS connection.
 func (a *Account) Link() *link.Link { return a.link }
 
-// Look triggers an immediate poll of every bucket and stream. It does not wait for the results.
-func (a *Account) Look() {
+// Poll triggers an immediate poll of every bucket and stream. It does not wait for the results.
+func (a *Account) Poll() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, bucket := range a.buckets {
@@ -124,7 +124,7 @@ func (a *Account) logChange(kind, name string, old, current condition) {
 	switch {
 	case a.link.Closing.Err() != nil: // the poll was interrupted by shutdown, so its result is meaningless
 		return
-	case a.link.TellsOutdated(current.err): // the NATS server is too old; TellsOutdated logs that once, instead of per bucket or stream
+	case a.link.LogIfOutdated(current.err): // the NATS server is too old; TellsOutdated logs that once, instead of per bucket or stream
 	case current.err != nil && (old.err == nil || old.err.Details["reason"] != current.err.Details["reason"]):
 		a.link.Log.Warn(kind+" unusable", kind, name, "reason", current.err.Details["reason"], "cause", current.err) //nolint:sloglint // kind is one of two constants
 	case current.err == nil && old.err != nil:

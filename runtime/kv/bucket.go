@@ -37,7 +37,7 @@ type Bucket struct {
 	account *Account // owns all buckets of this process and the NATS connection (link)
 	spec    spec.BucketSpec
 	stream  string                    // name of the bucket's stream
-	state   *link.Tended[bucketState] // background poller; holds the result of the latest poll
+	state   *link.Poller[bucketState] // background poller; holds the result of the latest poll
 	polled  chan struct{}             // closed after the first poll
 	events  *events.Source            // ensures that each revision is copied to the events stream, Muster's change log
 
@@ -74,7 +74,7 @@ type bucketState struct {
 func newBucket(a *Account, spec spec.BucketSpec) *Bucket {
 	k := &Bucket{
 		account: a, spec: spec, stream: wire.BucketStream(spec.Name),
-		state: link.NewTended(&bucketState{condition: condition{err: server.NotConnected()}}), polled: make(chan struct{}),
+		state: link.NewPoller(&bucketState{condition: condition{err: server.NotConnected()}}), polled: make(chan struct{}),
 	}
 	ops := events.Bucket{Get: k.get, Last: k.Last, After: k.After, Write: k.write, Publish: k.publish, CheckLeader: k.checkLeader}
 	k.events = events.NewSource(a.link, spec, ops, func() *events.Tracker { return a.Stream(spec.EventStream()).tracker })
@@ -82,13 +82,13 @@ func newBucket(a *Account, spec spec.BucketSpec) *Bucket {
 }
 
 // Look triggers an immediate poll of the bucket. It does not wait for the result.
-func (k *Bucket) Look() { k.state.Look() }
+func (k *Bucket) Look() { k.state.Poll() }
 
 // monitor polls the bucket until the connection closes. Tend calls poll in a loop and publishes each
 // result; its callback returns the pause before the next poll.
 func (k *Bucket) monitor() {
 	markPolled := sync.OnceFunc(func() { close(k.polled) })
-	k.state.Tend(k.account.link.Closing, k.poll, func(old, current *bucketState) time.Duration {
+	k.state.Run(k.account.link.Closing, k.poll, func(old, current *bucketState) time.Duration {
 		markPolled()
 		k.account.logChange("bucket", k.spec.Name, old.condition, current.condition)
 		if current.err == nil && !current.inconclusive {
@@ -144,7 +144,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 			info, err = k.info(ctx)
 		}
 		// Refused reports whether the server has denied a publish to the subject since start.
-		if err != nil && k.account.link.Refused(wire.APIStreamCreate(k.stream), start) {
+		if err != nil && k.account.link.DeniedPublish(wire.APIStreamCreate(k.stream), start) {
 			state.err = k.errMissing("this process cannot create it: no permission to publish to " + wire.APIStreamCreate(k.stream))
 			state.denied = true
 			return state
@@ -228,11 +228,11 @@ func (k *Bucket) errUnavailable(err error, subject string, start time.Time) *wir
 		return server.NotConnected().Because(err)
 	case isWireErr:
 		return wireErr
-	case k.account.link.Refused(subject, start):
+	case k.account.link.DeniedPublish(subject, start):
 		return wire.Errorf(wire.Unavailable, "this process is not permitted to use bucket %s", k.spec.Name).
 			With("reason", wire.PermissionDenied).Because(fmt.Errorf("publish to %s denied: %w", subject, err))
 	}
-	return server.Refuses("bucket "+k.spec.Name, err) // Unavailable, with JetStream's error description if there is one
+	return server.AsUnavailable("bucket "+k.spec.Name, err) // Unavailable, with JetStream's error description if there is one
 }
 
 // errExhausted returns the error for a request that has stopped retrying: Busy if it timed out
@@ -259,9 +259,9 @@ func (k *Bucket) Epoch() uint64 {
 func (k *Bucket) MaxValue() int { return k.account.link.MaxValue() }
 
 // Told returns the result of the latest poll. It implements [watch.Leader].
-func (k *Bucket) Told() watch.Told {
+func (k *Bucket) Told() watch.StreamState {
 	state := k.state.Load()
-	t := watch.Told{Tip: state.Tip, Past: state.resets}
+	t := watch.StreamState{Tip: state.Tip, Past: state.resets}
 	if state.err != nil {
 		t.Err = state.err
 	}
@@ -290,7 +290,7 @@ func (k *Bucket) requestError(err error, subject string, start time.Time) error 
 	switch {
 	case errors.Is(err, nats.ErrMaxPayload):
 		return store.TooLarge("the message", 0, k.MaxValue()).Because(err)
-	case !k.account.link.NC.IsConnected(), k.account.link.Refused(subject, start):
+	case !k.account.link.NC.IsConnected(), k.account.link.DeniedPublish(subject, start):
 		return k.errUnavailable(err, subject, start)
 	}
 	return fmt.Errorf("request %s: %w", subject, err)
@@ -314,8 +314,8 @@ func (k *Bucket) checkLeader() error {
 	return fmt.Errorf("the leader of bucket %s may be partitioned from its cluster", k.spec.Name)
 }
 
-// Barred reports whether the NATS user lacks permission to use or create the bucket.
-func (k *Bucket) Barred() bool { return k.state.Load().denied }
+// Forbidden reports whether the NATS user lacks permission to use or create the bucket.
+func (k *Bucket) Forbidden() bool { return k.state.Load().denied }
 
 // Check returns the bucket's entry for the /readyz endpoint.
 func (k *Bucket) Check() spec.Check { return k.state.Load().check("bucket " + k.spec.Name) }

@@ -35,7 +35,7 @@ const fullLogInterval = 10 * time.Second
 
 // Last reads the last revision of a key from the stream leader. It implements [store.Log].
 func (k *Bucket) Last(ctx context.Context, key string) (store.Revision, error) {
-	req := server.Get{LastFor: wire.KeySubject(k.spec.Name, key)}
+	req := server.GetRequest{LastFor: wire.KeySubject(k.spec.Name, key)}
 	r, err := k.get(ctx, req)
 	// An older server cannot copy a purge marker (a rollup) to the events stream. If r is such a
 	// marker, ReplaceRollup replaces it with a newer revision and returns true, so read the key
@@ -52,12 +52,12 @@ func (k *Bucket) Last(ctx context.Context, key string) (store.Revision, error) {
 // After reads the first stored revision of a key with a sequence above rev. It implements
 // [store.Log].
 func (k *Bucket) After(ctx context.Context, key string, rev uint64) (store.Revision, error) {
-	return k.get(ctx, server.Get{NextFor: wire.KeySubject(k.spec.Name, key), Seq: rev + 1})
+	return k.get(ctx, server.GetRequest{NextFor: wire.KeySubject(k.spec.Name, key), Seq: rev + 1})
 }
 
 // At reads a revision by its sequence, or returns [store.ErrGone]. It implements [store.Log].
 func (k *Bucket) At(ctx context.Context, rev uint64) (store.Revision, error) {
-	r, err := k.get(ctx, server.Get{Seq: rev})
+	r, err := k.get(ctx, server.GetRequest{Seq: rev})
 	if err == nil && r.Revision == 0 {
 		err = store.ErrGone
 	}
@@ -65,7 +65,7 @@ func (k *Bucket) At(ctx context.Context, rev uint64) (store.Revision, error) {
 }
 
 // get requests one message from the stream leader. The result has Revision 0 if none matches.
-func (k *Bucket) get(ctx context.Context, req server.Get) (store.Revision, error) {
+func (k *Bucket) get(ctx context.Context, req server.GetRequest) (store.Revision, error) {
 	if err := k.Usable(); err != nil {
 		return store.Revision{}, err
 	}
@@ -81,7 +81,7 @@ func (k *Bucket) get(ctx context.Context, req server.Get) (store.Revision, error
 	if err := k.checkLeader(); err != nil { // a leader without a majority may have replied with old data
 		return store.Revision{}, err
 	}
-	var reply server.Got
+	var reply server.GetReply
 	if err := json.Unmarshal(msg.Data, &reply); err != nil {
 		return store.Revision{}, fmt.Errorf("decode message get: %w", err)
 	}
@@ -96,7 +96,7 @@ func (k *Bucket) get(ctx context.Context, req server.Get) (store.Revision, error
 }
 
 // revisionOf converts a stored message to a revision of key.
-func revisionOf(reply *server.Got, key string) (store.Revision, error) {
+func revisionOf(reply *server.GetReply, key string) (store.Revision, error) {
 	m := reply.Message
 	r := store.Revision{Key: key, Revision: m.Seq, Value: m.Data, Time: m.Time}
 	if len(m.Header) > 0 {
@@ -121,7 +121,7 @@ func (k *Bucket) Write(ctx context.Context, entries []store.Entry) (uint64, erro
 		return 0, err
 	}
 	revision, err := k.write(ctx, entries)
-	if err == nil || errors.Is(err, store.ErrUnsure) || wire.AsError(err).Details["outcome"] == wire.Unknown {
+	if err == nil || errors.Is(err, store.ErrUnacknowledged) || wire.AsError(err).Details["outcome"] == wire.Unknown {
 		written.Mark(ctx)
 	}
 	return revision, err
@@ -206,7 +206,7 @@ func (k *Bucket) parseAck(reply *nats.Msg, err error, subject string, size int, 
 	}
 	var ack server.Ack
 	if err := json.Unmarshal(reply.Data, &ack); err != nil {
-		return 0, fmt.Errorf("%w: decode ack: %w", store.ErrUnsure, err)
+		return 0, fmt.Errorf("%w: decode ack: %w", store.ErrUnacknowledged, err)
 	}
 	if ack.Error != nil {
 		return 0, k.writeError(ack.Error, subject, size, start)
@@ -255,7 +255,7 @@ func setMsgID(h nats.Header) {
 
 // writeError classifies a failed write of size bytes that was sent to subject at start. It returns
 // a [*store.Conflict] if the key was at another revision, a [*wire.Error] if the write must not be
-// retried, an error that wraps [store.ErrUnsure] if the write may have been stored, or any other
+// retried, an error that wraps [store.ErrUnacknowledged] if the write may have been stored, or any other
 // error if nothing was stored and the write can be retried.
 func (k *Bucket) writeError(err error, subject string, size int, start time.Time) error {
 	if final, ok := errors.AsType[*wire.Error](err); ok { // nothing was sent
@@ -266,12 +266,12 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 		switch server.RejectionOf(api) {
 		case server.Conflict:
 			return &store.Conflict{Found: server.SequenceIn(api.Description)}
-		case server.Passing: // a transient rejection
+		case server.Transient: // a transient rejection
 			if api.Code == tooManyRequests {
 				return overloadError{err}
 			}
 			return k.requestError(err, subject, start) // nothing was stored; package store retries the write
-		case server.Unfit: // the stream lacks a required feature
+		case server.Unsupported: // the stream lacks a required feature
 			return k.errUnsupported(api.Description).Because(err)
 		case server.Outdated:
 			return wire.Errorf(wire.Unavailable, "the NATS server is too old, Muster needs %s or newer: %s", server.Needed, api.Description).
@@ -290,18 +290,18 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 				full.With("outcome", wire.Unknown)
 			}
 			return full
-		case server.Unlisted: // an unexpected rejection
+		case server.Unexpected: // an unexpected rejection
 		}
 		return fmt.Errorf("write to %s: %w", subject, wire.AsError(err))
 	}
 	// These errors, and a denied publish (Refused), prove that nothing was stored.
 	switch {
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, nats.ErrMaxPayload), errors.Is(err, nats.ErrConnectionClosed),
-		errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrReconnectBufExceeded), k.account.link.Refused(subject, start):
+		errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrReconnectBufExceeded), k.account.link.DeniedPublish(subject, start):
 		return k.requestError(err, subject, start)
 	}
 	k.Look() // the bucket may have become unavailable, so poll its state now
-	return fmt.Errorf("%w: %w", store.ErrUnsure, err)
+	return fmt.Errorf("%w: %w", store.ErrUnacknowledged, err)
 }
 
 // tooManyRequests is JetStream's status for a full inbound queue and for too many open batches.

@@ -27,7 +27,7 @@ func TestMessage_HasAnIdWhereAnotherLeaderMayRepeatIt(t *testing.T) {
 		"what becomes no event":  {spec.Backends, 3, true, ""},
 		"nor do network configs": {spec.Networks, 3, true, ""},
 	} {
-		k := &Bucket{account: &Account{link: &link.Link{}}, spec: c.spec, state: link.NewTended(&bucketState{replicas: c.copies})}
+		k := &Bucket{account: &Account{link: &link.Link{}}, spec: c.spec, state: link.NewPoller(&bucketState{replicas: c.copies})}
 		k.account.eventsReplicated.Store(c.copied)
 		m := k.message(store.Entry{Key: "h1", Header: map[string][]string{wire.HeaderCEID: {"w1"}}})
 		if got := m.Header.Get(jetstream.MsgIDHeader); got != c.id {

@@ -11,7 +11,7 @@ import (
 // wrong.
 func TestBucketNow_IsTheServers(t *testing.T) {
 	t.Parallel()
-	k := &Bucket{state: link.NewTended(&bucketState{clockOffset: time.Hour})}
+	k := &Bucket{state: link.NewPoller(&bucketState{clockOffset: time.Hour})}
 	if d := time.Until(k.Now()); d < 59*time.Minute || d > time.Hour {
 		t.Errorf("the server's clock is an hour before ours, Now is %v before", d)
 	}

@@ -37,7 +37,7 @@ func (a *Account) Provision(ctx context.Context, bucket spec.BucketSpec, withBuc
 			_, err = a.createStream(ctx, s.config)
 		}
 		if err != nil && !errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) {
-			return server.Refuses("stream "+s.config.Name, err)
+			return server.AsUnavailable("stream "+s.config.Name, err)
 		}
 	}
 	return nil
@@ -62,7 +62,7 @@ func (a *Account) Info(ctx context.Context, stream string) (*jetstream.StreamInf
 	case errors.Is(err, jetstream.ErrStreamNotFound):
 		return nil, nil //nolint:nilnil // see above
 	case err != nil:
-		return nil, server.Refuses("stream "+stream, err)
+		return nil, server.AsUnavailable("stream "+stream, err)
 	case s.CachedInfo().Cluster != nil && s.CachedInfo().Cluster.Leader == "":
 		return nil, wire.Errorf(wire.Unavailable, "stream %s has no leader", stream).With("reason", wire.JetStreamUnavailable)
 	}
@@ -72,22 +72,22 @@ func (a *Account) Info(ctx context.Context, stream string) (*jetstream.StreamInf
 // Next reads from any stream the first message that matches subject and has a sequence above after.
 // Its Revision is 0 if there is none, and its Key is the last token of its subject.
 func (a *Account) Next(ctx context.Context, stream, subject string, after uint64) (store.Revision, error) {
-	body, err := json.Marshal(server.Get{NextFor: subject, Seq: after + 1})
+	body, err := json.Marshal(server.GetRequest{NextFor: subject, Seq: after + 1})
 	if err != nil {
 		return store.Revision{}, fmt.Errorf("encode message get: %w", err)
 	}
-	var got server.Got
+	var got server.GetReply
 	msg, err := a.link.Requests.Request(ctx, &nats.Msg{Subject: wire.APIMessageGet(stream), Data: body})
 	if err == nil {
 		err = json.Unmarshal(msg.Data, &got)
 	}
 	switch {
 	case err != nil:
-		return store.Revision{}, server.Refuses("stream "+stream, err)
+		return store.Revision{}, server.AsUnavailable("stream "+stream, err)
 	case got.Error == nil:
 		return revisionOf(&got, got.Message.Subject[strings.LastIndexByte(got.Message.Subject, '.')+1:])
 	case got.Error.ErrorCode == server.CodeNoMessage:
 		return store.Revision{}, nil
 	}
-	return store.Revision{}, server.Refuses("stream "+stream, got.Error)
+	return store.Revision{}, server.AsUnavailable("stream "+stream, got.Error)
 }

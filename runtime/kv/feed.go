@@ -190,7 +190,7 @@ func (k *Bucket) startFeed() {
 	if !k.spec.Record || k.declared.Load() && !k.usesCachedReads.Load() || k.feedSkips.Add(-1) > 0 || !k.feedRunning.CompareAndSwap(false, true) {
 		return
 	}
-	started := k.account.link.Hear(func(ctx context.Context) { // a goroutine that is stopped at shutdown
+	started := k.account.link.StartFeed(func(ctx context.Context) { // a goroutine that is stopped at shutdown
 		defer k.feedRunning.Store(false)
 		if err := k.runFeed(ctx); errors.Is(err, errFeedTooCostly) {
 			k.feedSkips.Store(feedRestartAfter)

@@ -51,8 +51,8 @@ func (a *Account) hasRecord(ctx context.Context, b spec.BucketSpec, allowed serv
 		if !allowed.Covers(wire.APIMessageGet(name)) {
 			return true
 		}
-		var got server.Got
-		body, err := json.Marshal(server.Get{LastFor: subject})
+		var got server.GetReply
+		body, err := json.Marshal(server.GetRequest{LastFor: subject})
 		if err != nil || a.link.Ask(ctx, wire.APIMessageGet(name), body, &got) != nil {
 			return false
 		}

@@ -31,7 +31,7 @@ func (a *Account) Observe(ctx context.Context) ([]health.Stream, []health.Quota)
 				streams[i] = health.StreamOf(s.CachedInfo())
 			} else if !errors.Is(err, jetstream.ErrStreamNotFound) {
 				// Refuses builds the error that describes a failed JetStream request.
-				streams[i] = health.Stream{Name: name, Error: server.Refuses("stream "+name, err).Message}
+				streams[i] = health.Stream{Name: name, Error: server.AsUnavailable("stream "+name, err).Message}
 			}
 		})
 	}

@@ -112,7 +112,7 @@ func (k *Bucket) era(s *bucketState) index.Era {
 // implements [index.Source].
 func (k *Bucket) Next(ctx context.Context, after uint64) (r wire.Revision, err error) {
 	err = k.retry(ctx, scanTimeout, wire.APIMessageGet(k.stream), func(ctx context.Context) (err error) {
-		r, err = k.get(ctx, server.Get{NextFor: k.spec.Records(), Seq: after + 1})
+		r, err = k.get(ctx, server.GetRequest{NextFor: k.spec.Records(), Seq: after + 1})
 		return err
 	})
 	return r, err
@@ -147,7 +147,7 @@ func (k *Bucket) Scan(ctx context.Context, after uint64, extent index.Extent, ha
 	defer cancel()
 	result := make(chan error)
 	// Hear starts a goroutine that shutdown cancels and waits for
-	started := k.account.link.Hear(func(running context.Context) {
+	started := k.account.link.StartFeed(func(running context.Context) {
 		defer context.AfterFunc(running, cancel)()
 		// CatchUp calls OnMessage for each message, and the function below after each batch.
 		result <- r.CatchUp(ctx, extent.Last, cap(batch), timeout, func() {

@@ -24,7 +24,7 @@ import (
 type Stream struct {
 	account *Account
 	spec    spec.StreamSpec
-	state   *link.Tended[streamState] // result of the latest poll
+	state   *link.Poller[streamState] // result of the latest poll
 	tracker *events.Tracker           // tracks how far each source bucket has been copied; idle if there are none
 }
 
@@ -43,7 +43,7 @@ type streamState struct {
 const streamPollInterval = time.Second
 
 func newStream(a *Account, spec spec.StreamSpec) *Stream {
-	s := &Stream{account: a, spec: spec, state: link.NewTended(&streamState{condition: condition{err: server.NotConnected()}})}
+	s := &Stream{account: a, spec: spec, state: link.NewPoller(&streamState{condition: condition{err: server.NotConnected()}})}
 	s.tracker = events.NewTracker(a.link, spec, a.eventSource, s.Look)
 	return s
 }
@@ -52,7 +52,7 @@ func newStream(a *Account, spec spec.StreamSpec) *Stream {
 func (s *Stream) Made() time.Time { return s.state.Load().created }
 
 // Look triggers an immediate poll of the stream. It does not wait for the result.
-func (s *Stream) Look() { s.state.Look() }
+func (s *Stream) Look() { s.state.Poll() }
 
 // Usable returns nil if the stream can be used, and otherwise the reason why it cannot.
 func (s *Stream) Usable() error {
@@ -69,7 +69,7 @@ func (s *Stream) Messages() uint64 { return s.state.Load().messages }
 // monitor polls the stream until the connection closes. Tend calls poll in a loop and publishes each
 // result; its callback returns the pause before the next poll.
 func (s *Stream) monitor() {
-	s.state.Tend(s.account.link.Closing, s.poll, func(old, current *streamState) time.Duration {
+	s.state.Run(s.account.link.Closing, s.poll, func(old, current *streamState) time.Duration {
 		s.account.logChange("stream", s.spec.Name, old.condition, current.condition)
 		// If sources stay stalled and the stream has other replicas, Supervise makes its leader
 		// step down.
@@ -123,7 +123,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 			got, err = s.account.link.JS.Stream(ctx, s.spec.Name)
 		}
 		// Refused reports whether the server has denied a publish to the subject since start.
-		if err != nil && s.account.link.Refused(wire.APIStreamCreate(s.spec.Name), start) {
+		if err != nil && s.account.link.DeniedPublish(wire.APIStreamCreate(s.spec.Name), start) {
 			state.err = wire.Errorf(wire.Unavailable, "stream %s is missing, and this process is not permitted to create it", s.spec.Name).
 				With("reason", wire.PermissionDenied).Because(err)
 			return state
@@ -139,7 +139,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 	case !s.account.link.NC.IsConnected():
 		state.err = server.NotConnected().Because(err)
 		return state
-	case s.account.link.Refused(wire.APIStreamInfo(s.spec.Name), start):
+	case s.account.link.DeniedPublish(wire.APIStreamInfo(s.spec.Name), start):
 		state.err = wire.Errorf(wire.Unavailable, "this process is not permitted to get the info of stream %s", s.spec.Name).
 			With("reason", wire.PermissionDenied).Because(err)
 		return state
@@ -148,7 +148,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 			state.err = wireErr
 			return state
 		}
-		state.err = server.Refuses("stream "+s.spec.Name, err) // an Unavailable error that quotes JetStream
+		state.err = server.AsUnavailable("stream "+s.spec.Name, err) // an Unavailable error that quotes JetStream
 		// If another stream has these subjects, name that stream in the error.
 		if api := server.APIError(err); api != nil && api.ErrorCode == server.CodeOverlap {
 			if overlap, err := s.account.link.Captures(ctx, want.Subjects); err == nil && overlap != "" {

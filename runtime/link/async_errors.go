@@ -44,7 +44,7 @@ var (
 )
 
 // onAsyncError records permission violations and logs asynchronous errors. It does not log expected
-// denials (see [Link.Tries]), or a denied publish to a subject that was also denied within
+// denials (see [Link.ExpectDenied]), or a denied publish to a subject that was also denied within
 // denialRepeatWindow. That rule cannot limit denied replies to requests, because each reply has its
 // own inbox subject, so only the first denied reply on each connection is logged.
 func (l *Link) onAsyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
@@ -95,26 +95,26 @@ const denialRepeatWindow = time.Minute
 // a process with that many denied subjects is misconfigured anyway.
 const maxDenied = 1000
 
-// DeafTo returns the subject of the last subscription that the server denied since the connection
+// DeniedSubscription returns the subject of the last subscription that the server denied since the connection
 // was established, or "" if there is none.
-func (l *Link) DeafTo() string {
+func (l *Link) DeniedSubscription() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.deniedSub
 }
 
-// Refused reports whether the server denied a publish to subject at or after since.
-func (l *Link) Refused(subject string, since time.Time) bool {
+// DeniedPublish reports whether the server denied a publish to subject at or after since.
+func (l *Link) DeniedPublish(subject string, since time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return !l.denied[subject].Before(since)
 }
 
-// Tries marks permission violations for the subject filter as expected. Until done is called, such
-// a violation calls onDenied and is neither logged nor recorded for [Link.Refused] or
-// [Link.DeafTo]. This covers publishing to filter, subscribing to it, and creating a consumer with
+// ExpectDenied marks permission violations for the subject filter as expected. Until done is called, such
+// a violation calls onDenied and is neither logged nor recorded for [Link.DeniedPublish] or
+// [Link.DeniedSubscription]. This covers publishing to filter, subscribing to it, and creating a consumer with
 // it as the filter subject. onDenied runs with the link's lock held and must not block.
-func (l *Link) Tries(filter string, onDenied func()) (done func()) {
+func (l *Link) ExpectDenied(filter string, onDenied func()) (done func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.onDenied == nil {
@@ -128,7 +128,7 @@ func (l *Link) Tries(filter string, onDenied func()) (done func()) {
 	}
 }
 
-// handleExpectedDenial calls the callback that [Link.Tries] registered for subject, and reports
+// handleExpectedDenial calls the callback that [Link.ExpectDenied] registered for subject, and reports
 // whether there was one.
 func (l *Link) handleExpectedDenial(subject string) bool {
 	l.mu.Lock()

@@ -7,9 +7,9 @@ import "time"
 // this process is slow. Every timeout therefore grows with the most recently observed delay.
 
 const (
-	minDelay   = LookTimeout / 2 // shorter delays are normal and ignored; LookTimeout is the base timeout
-	maxDelay   = 4 * time.Second // longer delays are capped to this
-	delayGrace = time.Second     // extra lifetime of an observation, to last until the next periodic request
+	minDelay   = RequestTimeout / 2 // shorter delays are normal and ignored; LookTimeout is the base timeout
+	maxDelay   = 4 * time.Second    // longer delays are capped to this
+	delayGrace = time.Second        // extra lifetime of an observation, to last until the next periodic request
 )
 
 // delay is a recently observed round-trip time or stall of this process. A new observation replaces
@@ -49,7 +49,7 @@ func (l *Link) Delay() time.Duration {
 	return l.Requests.currentDelay(time.Now())
 }
 
-// Timeout returns the timeout for a simple request: [LookTimeout], extended under overload.
+// Timeout returns the timeout for a simple request: [RequestTimeout], extended under overload.
 func (l *Link) Timeout() time.Duration { return timeoutAt(l.Delay()) }
 
-func timeoutAt(delay time.Duration) time.Duration { return LookTimeout + 2*delay }
+func timeoutAt(delay time.Duration) time.Duration { return RequestTimeout + 2*delay }

@@ -21,9 +21,9 @@ import (
 	"muster/wire"
 )
 
-// LookTimeout is the base timeout for a simple request to a healthy server. Callers should use
+// RequestTimeout is the base timeout for a simple request to a healthy server. Callers should use
 // [Link.Timeout], which extends it under overload.
-const LookTimeout = 600 * time.Millisecond
+const RequestTimeout = 600 * time.Millisecond
 
 // Link is a process's connection to NATS. It can be created before a server is reachable, and it
 // reconnects indefinitely. It also records permission errors and owns the background goroutines
@@ -33,7 +33,7 @@ type Link struct {
 	JS       jetstream.JetStream
 	Log      *slog.Logger
 	Requests *Requester           // sends requests and measures their round trips; nil for a link from [Over]
-	Pulse    pulse.Pulse          // detects pauses of this process or its NATS server; messages received just after one may be old
+	Pulse    pulse.StallDetector  // detects pauses of this process or its NATS server; messages received just after one may be old
 	Changes  atomic.Uint64        // incremented on every connect and disconnect
 	notify   func(connected bool) // called on every connect and disconnect
 
@@ -46,7 +46,7 @@ type Link struct {
 
 	mu                  sync.Mutex
 	denied              map[string]time.Time // time of the last denied publish, by subject
-	onDenied            map[string]func()    // callbacks for denials that a caller expects, by subject; registered by [Link.Tries]
+	onDenied            map[string]func()    // callbacks for denials that a caller expects, by subject; registered by [Link.ExpectDenied]
 	deniedSub           string               // subject of the last denied subscription since connecting
 	replyDenialLogged   bool                 // a denied reply was logged since connecting
 	unreachableLoggedAt time.Time            // when a failed connection attempt was last logged
@@ -57,7 +57,7 @@ type Link struct {
 	Work    sync.WaitGroup // goroutines that Close waits for; they must stop when Closing is done
 
 	// Feeding is the context of the feeds: the goroutines that bring in new work, such as bucket
-	// watches and queue consumers. They are the first to stop on shutdown; see [Link.EndFeeds].
+	// watches and queue consumers. They are the first to stop on shutdown; see [Link.StopFeeds].
 	Feeding   context.Context
 	stopFeeds context.CancelFunc
 	feedMu    sync.Mutex     // orders Hear and EndFeeds
@@ -144,7 +144,7 @@ func (l *Link) onDisconnect(_ *nats.Conn, err error) {
 // stops waiting for the flush when ctx is done, but always waits for the goroutines to exit.
 func (l *Link) Close(ctx context.Context) error {
 	l.close()
-	l.EndFeeds()
+	l.StopFeeds()
 	defer l.Work.Wait()
 	if !l.NC.IsConnected() {
 		l.NC.Close()
@@ -211,9 +211,9 @@ func (l *Link) MakeStream(ctx context.Context, c jetstream.StreamConfig) (jetstr
 	return l.JS.CreateStream(ctx, c)
 }
 
-// TellsOutdated reports whether err is a "server too old" error, and if so logs it. The error
+// LogIfOutdated reports whether err is a "server too old" error, and if so logs it. The error
 // affects all buckets and streams alike, so it is logged only once for each server version.
-func (l *Link) TellsOutdated(err *wire.Error) bool {
+func (l *Link) LogIfOutdated(err *wire.Error) bool {
 	if err == nil || err.Details["reason"] != wire.ServerTooOld {
 		return false
 	}
@@ -224,9 +224,9 @@ func (l *Link) TellsOutdated(err *wire.Error) bool {
 	return true
 }
 
-// Hear starts a feed: it runs f in a new goroutine with the [Link.Feeding] context. It returns
+// StartFeed starts a feed: it runs f in a new goroutine with the [Link.Feeding] context. It returns
 // false, without running f, if that context is already done.
-func (l *Link) Hear(f func(ctx context.Context)) bool {
+func (l *Link) StartFeed(f func(ctx context.Context)) bool {
 	l.feedMu.Lock()
 	defer l.feedMu.Unlock()
 	if l.Feeding.Err() != nil {
@@ -236,9 +236,9 @@ func (l *Link) Hear(f func(ctx context.Context)) bool {
 	return true
 }
 
-// EndFeeds permanently cancels the [Link.Feeding] context and waits for the goroutines that
-// [Link.Hear] started.
-func (l *Link) EndFeeds() {
+// StopFeeds permanently cancels the [Link.Feeding] context and waits for the goroutines that
+// [Link.StartFeed] started.
+func (l *Link) StopFeeds() {
 	l.feedMu.Lock()
 	l.stopFeeds()
 	l.feedMu.Unlock()

@@ -18,7 +18,7 @@ const maxPendingBytes = 256 << 20
 
 // sweepEvery is the interval between timeout checks (sweeps), and therefore the precision of
 // timeouts. LookTimeout is the base timeout of a request.
-const sweepEvery = LookTimeout / 10
+const sweepEvery = RequestTimeout / 10
 
 // errNoReply means that a request was sent but timed out.
 var errNoReply = fmt.Errorf("no reply in time: %w", context.DeadlineExceeded)

@@ -2,10 +2,10 @@ package pulse
 
 import "time"
 
-// InStep shortens wait so that it ends on a multiple of 250 ms of wall-clock time. A wait below 250
+// Align shortens wait so that it ends on a multiple of 250 ms of wall-clock time. A wait below 250
 // ms is returned unchanged. Aligning periodic timers lets them share one wakeup: in an idle
 // process, waking up and writing to the network cost more than the periodic work itself.
-func InStep(wait time.Duration) time.Duration {
+func Align(wait time.Duration) time.Duration {
 	const step = 250 * time.Millisecond
 	if wait < step {
 		return wait

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Pulse detects stalls of this process and of its NATS server, in order to estimate the age of
+// StallDetector detects stalls of this process and of its NATS server, in order to estimate the age of
 // incoming messages.
 //
 // A request states how long its caller will wait, but not when it was sent. Usually that does not
@@ -32,7 +32,7 @@ import (
 //
 // Times of type time.Duration are [Uptime] values: the time since the process started, including
 // any time for which the machine was suspended.
-type Pulse struct {
+type StallDetector struct {
 	nc   *nats.Conn
 	log  *slog.Logger
 	once sync.Once
@@ -57,7 +57,7 @@ const (
 
 // Sent estimates the earliest time at which a message that is handled at now was sent. It ignores
 // normal network latency, and so returns now unless a stall has been detected.
-func (p *Pulse) Sent(now time.Time) time.Time {
+func (p *StallDetector) Sent(now time.Time) time.Time {
 	oldest := time.Duration(p.oldest.Load())
 	if age := Uptime(now) - oldest; age > stallThreshold && oldest != 0 {
 		return now.Add(-age)
@@ -67,7 +67,7 @@ func (p *Pulse) Sent(now time.Time) time.Time {
 
 // Start runs the detector until ctx ends, in a goroutine that is added to work. Calls after the
 // first have no effect.
-func (p *Pulse) Start(ctx context.Context, nc *nats.Conn, log *slog.Logger, work *sync.WaitGroup) {
+func (p *StallDetector) Start(ctx context.Context, nc *nats.Conn, log *slog.Logger, work *sync.WaitGroup) {
 	p.once.Do(func() {
 		p.nc, p.log = nc, log
 		p.oldest.Store(int64(Uptime(time.Now())))
@@ -75,10 +75,10 @@ func (p *Pulse) Start(ctx context.Context, nc *nats.Conn, log *slog.Logger, work
 	})
 }
 
-// Awaits registers an additional message queue that must drain after a stall, besides the
+// AddQueue registers an additional message queue that must drain after a stall, besides the
 // subscription queues of the connection. barrier must call done once all messages that are in the
 // queue at the time of the call have been handled.
-func (p *Pulse) Awaits(barrier func(done func())) {
+func (p *StallDetector) AddQueue(barrier func(done func())) {
 	for {
 		old := p.barriers.Load()
 		all := []func(func()){barrier}
@@ -91,15 +91,15 @@ func (p *Pulse) Awaits(barrier func(done func())) {
 	}
 }
 
-// Beat records, for the [Pulse.Awake] clock, that the process is running. now is an [Uptime].
-func (p *Pulse) Beat(now time.Duration) { p.awake.tick(now) }
+// Beat records, for the [StallDetector.Awake] clock, that the process is running. now is an [Uptime].
+func (p *StallDetector) Beat(now time.Duration) { p.awake.tick(now) }
 
 // Awake returns the reading at t, which must be the current time, of a clock that pauses while this
 // process is stalled.
-func (p *Pulse) Awake(t time.Time) time.Duration { return p.awake.at(Uptime(t)) }
+func (p *StallDetector) Awake(t time.Time) time.Duration { return p.awake.at(Uptime(t)) }
 
 // run drives the detector with ticks and ping results until ctx ends.
-func (p *Pulse) run(ctx context.Context) {
+func (p *StallDetector) run(ctx context.Context) {
 	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
 	results := make(chan bool, 1)
@@ -133,7 +133,7 @@ func (p *Pulse) run(ctx context.Context) {
 // ping makes a round trip to the server, and reports whether it succeeded. While disconnected, it
 // skips the round trip and counts it as a success. If drain is true, it also waits up to
 // drainTimeout for the messages received so far to be handled.
-func (p *Pulse) ping(ctx context.Context, drain bool) bool {
+func (p *StallDetector) ping(ctx context.Context, drain bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	if p.nc.IsConnected() && p.nc.FlushWithContext(ctx) != nil {
@@ -163,7 +163,7 @@ func (p *Pulse) ping(ctx context.Context, drain bool) bool {
 	return ctx.Err() == nil
 }
 
-// detector is the state machine of a [Pulse]. It does no I/O. All times are [Uptime] values.
+// detector is the state machine of a [StallDetector]. It does no I/O. All times are [Uptime] values.
 type detector struct {
 	oldest         time.Duration // earliest time at which an unhandled message may have been sent
 	lastTick       time.Duration // when tick was last called

@@ -6,5 +6,5 @@
 //
 // A replica owns a message only as long as it keeps sending in-progress acks. Otherwise the server
 // redelivers the message to any replica. After a stall (the process was stopped or suspended), a
-// replica must therefore abandon each message for which [Message.Held] is false.
+// replica must therefore abandon each message for which [Message.Owned] is false.
 package queue

@@ -25,7 +25,7 @@ type Durable struct {
 	source  Source // the cached state of the stream
 	stream  string
 	desired jetstream.ConsumerConfig
-	state   *link.Tended[durableState] // runs poll periodically and caches its result
+	state   *link.Poller[durableState] // runs poll periodically and caches its result
 	wake    []func()                   // wakes each Puller of this consumer
 	paused  atomic.Bool                // this replica does not pull; see Rest
 }
@@ -50,17 +50,17 @@ const notCheckedYet = "not checked yet"
 
 // NewDurable returns a Durable for the consumer config c on the named stream. source reports
 // whether that stream is usable. NewDurable overrides c to use explicit acks and unlimited
-// redeliveries. Call [Durable.Tend] to run the Durable.
+// redeliveries. Call [Durable.Run] to run the Durable.
 func NewDurable(l *link.Link, source Source, stream string, c jetstream.ConsumerConfig) *Durable {
 	c.AckPolicy, c.AckWait, c.MaxDeliver = jetstream.AckExplicitPolicy, cmp.Or(c.AckWait, AckWait), -1
-	return &Durable{link: l, source: source, stream: stream, desired: c, state: link.NewTended(&durableState{problem: notCheckedYet})}
+	return &Durable{link: l, source: source, stream: stream, desired: c, state: link.NewPoller(&durableState{problem: notCheckedYet})}
 }
 
-// Look requests an immediate poll of the consumer.
-func (q *Durable) Look() { q.state.Look() }
+// Poll requests an immediate poll of the consumer.
+func (q *Durable) Poll() { q.state.Poll() }
 
-// Rest pauses (true) or resumes (false) pulling on this replica. Other replicas are not affected.
-func (q *Durable) Rest(paused bool) {
+// SetPaused pauses (true) or resumes (false) pulling on this replica. Other replicas are not affected.
+func (q *Durable) SetPaused(paused bool) {
 	if q.paused.Swap(paused) != paused {
 		for _, wake := range q.wake {
 			wake()
@@ -72,9 +72,9 @@ func (q *Durable) usable() bool {
 	return q.state.Load().problem == "" && !q.paused.Load() && q.link.NC.IsConnected()
 }
 
-// Tend polls the consumer, and recreates it if needed, until ctx is done.
-func (q *Durable) Tend(ctx context.Context) {
-	q.state.Tend(ctx, q.poll, func(old, current *durableState) time.Duration {
+// Run polls the consumer, and recreates it if needed, until ctx is done.
+func (q *Durable) Run(ctx context.Context) {
+	q.state.Run(ctx, q.poll, func(old, current *durableState) time.Duration {
 		if ctx.Err() != nil { // the poll was canceled, so its result is meaningless
 			return 0
 		}
@@ -99,7 +99,7 @@ func (q *Durable) logChanges(old, current *durableState) {
 	case current.problem == old.problem:
 	case current.problem == "":
 		log.Info("consumer usable")
-	case old.problem == notCheckedYet, q.link.TellsOutdated(outdated):
+	case old.problem == notCheckedYet, q.link.LogIfOutdated(outdated):
 		// No warning: errors are normal during startup, and TellsOutdated is true only for a "NATS
 		// server too old" error, which it logs itself.
 		log.Debug("consumer unusable", "cause", current.problem)

@@ -15,9 +15,9 @@ const (
 	// AckWait is the time without an ack after which the server redelivers a message.
 	AckWait = 10 * time.Second
 
-	// SignOf is the interval between heartbeats (in-progress acks) for a message that is being
+	// HeartbeatInterval is the interval between heartbeats (in-progress acks) for a message that is being
 	// processed.
-	SignOf = 3 * time.Second
+	HeartbeatInterval = 3 * time.Second
 
 	// ownershipTimeout is how long after its last heartbeat a message is certain not to be
 	// redelivered, given the default AckWait.
@@ -88,17 +88,17 @@ func (m *Message) Size() int {
 	return (&nats.Msg{Subject: m.Subject, Header: m.Header, Data: m.Data}).Size()
 }
 
-// Held reports whether this replica is certain to still own the message, which means that the last
+// Owned reports whether this replica is certain to still own the message, which means that the last
 // heartbeat is too recent for the server to have redelivered it. pulse.Uptime is the time since the
 // process started, including any time for which the machine was suspended.
-func (m *Message) Held() bool {
+func (m *Message) Owned() bool {
 	return pulse.Uptime(time.Now())-time.Duration(m.Sign.Load()) < ownershipTimeout
 }
 
-// Alive sends a heartbeat, which postpones redelivery. It returns false, and sends nothing, if this
+// Heartbeat sends a heartbeat, which postpones redelivery. It returns false, and sends nothing, if this
 // replica may no longer own the message.
-func (m *Message) Alive() bool {
-	if !m.Held() {
+func (m *Message) Heartbeat() bool {
+	if !m.Owned() {
 		return false
 	}
 	m.Sign.Store(int64(pulse.Uptime(time.Now())))
@@ -106,15 +106,15 @@ func (m *Message) Alive() bool {
 	return true
 }
 
-// Done acknowledges the message as processed (ack).
-func (m *Message) Done() { m.sendAck(m.acker.Ack) }
+// Ack acknowledges the message as processed (ack).
+func (m *Message) Ack() { m.sendAck(m.acker.Ack) }
 
-// Drop removes the message from the queue although processing failed (term).
-func (m *Message) Drop() { m.sendAck(m.acker.Term) }
+// Term removes the message from the queue although processing failed (term).
+func (m *Message) Term() { m.sendAck(m.acker.Term) }
 
-// Again returns the message to the queue, for redelivery to any replica after the given delay
+// Nak returns the message to the queue, for redelivery to any replica after the given delay
 // (nak).
-func (m *Message) Again(after time.Duration) {
+func (m *Message) Nak(after time.Duration) {
 	if after == 0 {
 		m.sendAck(m.acker.Nak)
 		return
@@ -124,7 +124,7 @@ func (m *Message) Again(after time.Duration) {
 
 // sendAck calls ack unless the ack would be stale.
 func (m *Message) sendAck(ack func(...nats.AckOpt) error) {
-	if !m.Held() || fromDeletedStream(m.Stored, m.streamCreated, m.source.Made()) {
+	if !m.Owned() || fromDeletedStream(m.Stored, m.streamCreated, m.source.Made()) {
 		return
 	}
 	if err := ack(); err != nil {

@@ -39,7 +39,7 @@ const (
 )
 
 // NewPuller returns a Puller with the given number of slots. It must be called before
-// [Durable.Tend], the loop that checks the consumer and recreates it if needed. handle receives
+// [Durable.Run], the loop that checks the consumer and recreates it if needed. handle receives
 // each message and must not block. Each message occupies a slot until [Puller.Release] is called.
 func NewPuller(l *link.Link, d *Durable, slots int, handle func(*Message)) *Puller {
 	p := &Puller{link: l, durable: d, handle: handle, free: slots, wake: make(chan struct{}, 1)}
@@ -98,7 +98,7 @@ func (p *Puller) pull() {
 	defer p.mu.Unlock()
 	if p.requested > 0 && time.Since(p.lastActivity) > pullSilence {
 		p.requested = 0
-		p.durable.Look() // check the consumer now, since it may have been deleted
+		p.durable.Poll() // check the consumer now, since it may have been deleted
 	}
 	if p.requested > 0 || p.free <= 0 {
 		return
@@ -154,7 +154,7 @@ func (p *Puller) receive(msg *nats.Msg) {
 	default:
 		// Refresh the cached state of the stream (source) and of the consumer.
 		p.durable.source.Look() // the stream may have been deleted, and even recreated by another process
-		p.durable.Look()
+		p.durable.Poll()
 	}
 }
 

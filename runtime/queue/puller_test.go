@@ -25,7 +25,7 @@ func startPuller(t *testing.T, url string, c jetstream.ConsumerConfig) *Durable 
 	var durable atomic.Pointer[Durable]
 	l := link.New(slog.New(slog.DiscardHandler), func(bool) {
 		if d := durable.Load(); d != nil {
-			d.Look()
+			d.Poll()
 		}
 	})
 	if err := l.Dial(t.Name(), link.URL(url)); err != nil {
@@ -42,7 +42,7 @@ func startPuller(t *testing.T, url string, c jetstream.ConsumerConfig) *Durable 
 	var all sync.WaitGroup
 	p := NewPuller(l, d, 10, func(*Message) {})
 	all.Go(func() { p.Run(ctx) })
-	all.Go(func() { d.Tend(ctx) })
+	all.Go(func() { d.Run(ctx) })
 	t.Cleanup(func() {
 		cancel()
 		all.Wait()
@@ -119,7 +119,7 @@ func TestDurable_ALookThatIsCutShortSaysNothing(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		d := NewDurable(l, &pollSpy{onPoll: stop}, "work", jetstream.ConsumerConfig{Durable: "hands"})
 		d.state.Store(&durableState{})
-		d.Tend(ctx)
+		d.Run(ctx)
 		if err := l.Close(t.Context()); err != nil {
 			t.Error(err)
 		}

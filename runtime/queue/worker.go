@@ -85,7 +85,7 @@ func (w *Worker) Run(ctx context.Context) {
 		p.Release() // frees the message's slot
 	})
 	w.goroutines.Go(func() { w.watchWake(ctx) })
-	w.goroutines.Go(func() { w.Durable.Tend(ctx) }) // recreates the consumer if it is lost
+	w.goroutines.Go(func() { w.Durable.Run(ctx) }) // recreates the consumer if it is lost
 	p.Run(ctx)
 	w.goroutines.Wait()
 }
@@ -94,13 +94,13 @@ func (w *Worker) Run(ctx context.Context) {
 // its key. A delete marker needs no work, and is acked at once.
 func (w *Worker) dispatch(ctx context.Context, m *Message) {
 	if ctx.Err() != nil {
-		m.Again(0) // requeue for another replica
+		m.Nak(0) // requeue for another replica
 		return
 	}
 	key := wire.SubjectKey(w.work.Bucket.Name, m.Subject)
 	incoming := delivery{m, w.link.Pulse.Awake(time.Now())}
 	if deleted, _ := wire.Marked(m.Header); deleted {
-		m.Done()
+		m.Ack()
 		return
 	}
 	w.mu.Lock()
@@ -118,9 +118,9 @@ func (w *Worker) dispatch(ctx context.Context, m *Message) {
 		// An older revision. Both sequence and time are compared, because clocks can go back and a
 		// recreated bucket restarts its sequence. Requeue the revision and do not ack it: if the
 		// server has lost its most recent writes, this may be the newest revision that is left.
-		m.Again(staleRetryDelay)
+		m.Nak(staleRetryDelay)
 	default:
-		it.latest.Done()
+		it.latest.Ack()
 		it.latest = incoming
 		syncx.Signal(it.wake)
 	}
@@ -141,13 +141,13 @@ func (w *Worker) age(d delivery) time.Duration {
 // owns reports whether this replica is certain to still own an item. It is false once the last
 // heartbeat is too old, as after a stall. The item may then have been redelivered to another
 // replica, so this one must stop working on it.
-func (w *Worker) owns(it *item) bool { return w.current(it).Held() }
+func (w *Worker) owns(it *item) bool { return w.current(it).Owned() }
 
 // abandonIfLost removes an item that this replica may no longer own, and reports whether it did.
 func (w *Worker) abandonIfLost(it *item) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if it.latest.Held() {
+	if it.latest.Owned() {
 		return false
 	}
 	delete(w.items, it.key)
@@ -168,7 +168,7 @@ func (w *Worker) process(ctx context.Context, it *item) {
 			return
 		}
 		if ctx.Err() != nil {
-			w.current(it).Again(0)
+			w.current(it).Nak(0)
 			return
 		}
 		// The step is done with this revision if it wrote a new one (Changed), has nothing to wait
@@ -180,9 +180,9 @@ func (w *Worker) process(ctx context.Context, it *item) {
 				delete(w.items, it.key)
 				w.mu.Unlock()
 				if p.Release {
-					last.Again(p.Wait)
+					last.Nak(p.Wait)
 				} else {
-					last.Done()
+					last.Ack()
 				}
 				return
 			}
@@ -220,19 +220,19 @@ func (w *Worker) pause(ctx context.Context, it *item, wait time.Duration, ignore
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
-	heartbeats := time.NewTicker(SignOf) // SignOf is the heartbeat interval, 3 s
+	heartbeats := time.NewTicker(HeartbeatInterval) // SignOf is the heartbeat interval, 3 s
 	defer heartbeats.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return true
 		case <-timer.C:
-			w.current(it).Alive()
+			w.current(it).Heartbeat()
 			return true
 		case <-wake:
 			return false
 		case <-heartbeats.C:
-			if !w.current(it).Alive() {
+			if !w.current(it).Heartbeat() {
 				return true
 			}
 		}

@@ -13,15 +13,15 @@ import (
 // This file defines the JetStream API messages that Muster encodes and decodes directly, without
 // the nats.go jetstream client. They have only the fields that Muster uses.
 
-// Get is the body of a request to the JetStream API STREAM.MSG.GET.
-type Get struct {
+// GetRequest is the body of a request to the JetStream API STREAM.MSG.GET.
+type GetRequest struct {
 	LastFor string `json:"last_by_subj,omitzero"` // get the last message on this subject
 	NextFor string `json:"next_by_subj,omitzero"` // get the first message on this subject at or after Seq
 	Seq     uint64 `json:"seq,omitzero"`          // on its own: get the message with this sequence number
 }
 
-// Got is the reply to a [Get] request.
-type Got struct {
+// GetReply is the reply to a [GetRequest] request.
+type GetReply struct {
 	Error   *jetstream.APIError `json:"error"`
 	Message struct {
 		Subject string    `json:"subject"`

@@ -13,13 +13,13 @@ import (
 type rejection int
 
 const (
-	Unlisted  rejection = iota // unexpected; Muster's writes should never cause it
-	Conflict                   // another write came first; reread and retry
-	Passing                    // transient; retry the same write
-	NoRoom                     // out of storage until an operator frees or adds some
-	Oversized                  // the message exceeds a configured size limit
-	Unfit                      // the stream lacks a required feature until an operator enables it
-	Outdated                   // the server version lacks a required feature
+	Unexpected  rejection = iota // unexpected; Muster's writes should never cause it
+	Conflict                     // another write came first; reread and retry
+	Transient                    // transient; retry the same write
+	NoRoom                       // out of storage until an operator frees or adds some
+	Oversized                    // the message exceeds a configured size limit
+	Unsupported                  // the stream lacks a required feature until an operator enables it
+	Outdated                     // the server version lacks a required feature
 )
 
 // JetStream error codes that other packages check for.
@@ -38,19 +38,19 @@ var rejections = map[jetstream.ErrorCode]rejection{
 	10158: Conflict, // an earlier copy of this write is not replicated yet
 	10201: Conflict, // a message of the batch is already stored or in flight
 
-	10004: Passing, // incomplete results
-	10006: Passing, // the server is joining its cluster
-	10007: Passing, // the stream is moving
-	10008: Passing, // no leader
-	10009: Passing, // the leader has changed
-	10041: Passing, // Raft failure: the leader could not replicate the write
-	10118: Passing, // the stream is offline
-	10194: Passing, // the stream is offline, with a reason given
-	10163: Passing, // the last sequence is not known yet
-	10167: Passing, // the stream's inbound queue is full
-	10176: Passing, // the batch is incomplete
-	10210: Passing, // too many batches in flight
-	10211: Passing, // too many batches in flight
+	10004: Transient, // incomplete results
+	10006: Transient, // the server is joining its cluster
+	10007: Transient, // the stream is moving
+	10008: Transient, // no leader
+	10009: Transient, // the leader has changed
+	10041: Transient, // Raft failure: the leader could not replicate the write
+	10118: Transient, // the stream is offline
+	10194: Transient, // the stream is offline, with a reason given
+	10163: Transient, // the last sequence is not known yet
+	10167: Transient, // the stream's inbound queue is full
+	10176: Transient, // the batch is incomplete
+	10210: Transient, // too many batches in flight
+	10211: Transient, // too many batches in flight
 
 	10002: NoRoom, // account limit exceeded
 	10023: NoRoom, // insufficient resources
@@ -61,9 +61,9 @@ var rejections = map[jetstream.ErrorCode]rejection{
 	10054: Oversized, // message too large
 	10097: Oversized, // headers too large
 
-	10111: Unfit, // rollups are disabled
-	10166: Unfit, // per-message TTLs are disabled
-	10174: Unfit, // atomic batches are disabled
+	10111: Unsupported, // rollups are disabled
+	10166: Unsupported, // per-message TTLs are disabled
+	10174: Unsupported, // atomic batches are disabled
 
 	10177: Outdated, // message ids are not supported in batches
 	10185: Outdated, // the required API level is not supported
@@ -76,15 +76,15 @@ func RejectionOf(e *jetstream.APIError) rejection {
 		return r
 	}
 	if e.Code == 429 || e.Code == 503 {
-		return Passing
+		return Transient
 	}
-	return Unlisted
+	return Unexpected
 }
 
-// Refuses converts err, from a failed JetStream request about resource (such as "bucket
+// AsUnavailable converts err, from a failed JetStream request about resource (such as "bucket
 // muster_racks"), to the Unavailable error that Muster returns to its clients. If JetStream replied
 // with an error, the message includes that error's description.
-func Refuses(resource string, err error) *wire.Error {
+func AsUnavailable(resource string, err error) *wire.Error {
 	e := wire.Errorf(wire.Unavailable, "JetStream does not answer")
 	if api := APIError(err); api != nil {
 		e = wire.Errorf(wire.Unavailable, "JetStream rejected a request for %s: %s", resource, api.Description)

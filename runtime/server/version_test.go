@@ -29,14 +29,14 @@ func TestTooOld(t *testing.T) {
 func TestRejectionOf_WhatPassesIsTriedAgain(t *testing.T) {
 	for _, e := range server.ApiErrors {
 		r := RejectionOf(&jetstream.APIError{Code: e.Code, ErrorCode: jetstream.ErrorCode(e.ErrCode)})
-		if busy := e.Code == 429 || e.Code == 503; busy && r != Passing && r != NoRoom {
+		if busy := e.Code == 429 || e.Code == 503; busy && r != Transient && r != NoRoom {
 			t.Errorf("%d %q: %v", e.ErrCode, e.Description, r)
 		}
 	}
-	if r := RejectionOf(&jetstream.APIError{Code: 429, ErrorCode: 19999}); r != Passing {
+	if r := RejectionOf(&jetstream.APIError{Code: 429, ErrorCode: 19999}); r != Transient {
 		t.Errorf("too many requests of a new kind: %v", r)
 	}
-	if r := RejectionOf(&jetstream.APIError{Code: 400, ErrorCode: 10003}); r != Unlisted {
+	if r := RejectionOf(&jetstream.APIError{Code: 400, ErrorCode: 10003}); r != Unexpected {
 		t.Errorf("a bad request: %v", r)
 	}
 }

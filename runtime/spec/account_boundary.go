@@ -7,7 +7,7 @@ import (
 	"muster/wire"
 )
 
-// Border lists the subjects that cross the boundary between Muster's two NATS accounts. The inside
+// AccountBoundary lists the subjects that cross the boundary between Muster's two NATS accounts. The inside
 // account has JetStream and Muster's own services, which trust each other. The outside account has
 // all other users, and imports these subjects.
 //
@@ -29,7 +29,7 @@ import (
 //
 // The inside account imports nothing. If two accounts import from each other, nats-server 2.15.2
 // reports one of them as having no JetStream while it loads their JWTs.
-type Border struct {
+type AccountBoundary struct {
 	// Asked lists the service imports: subjects on which outside users send requests to the inside.
 	Asked []string
 	// Heard lists the stream imports: subjects on which outside users receive messages from the
@@ -37,10 +37,10 @@ type Border struct {
 	Heard []string
 }
 
-// BorderOf derives the imports from the permissions of the users in each account. Where a role can
+// AccountBoundaryOf derives the imports from the permissions of the users in each account. Where a role can
 // have many users, pass one Permissions value with wildcards in place of the user's name.
-func BorderOf(inside, outside []Permissions) Border {
-	var b Border
+func AccountBoundaryOf(inside, outside []Permissions) AccountBoundary {
+	var b AccountBoundary
 	var servedOutside []string // subjects on which outside users serve requests
 	for _, p := range outside {
 		// A user that creates push consumers receives their messages at its inbox.
@@ -79,7 +79,7 @@ func BorderOf(inside, outside []Permissions) Border {
 	// serves the whole JetStream API in the outside account, and its "JetStream not enabled" errors
 	// compete with the real replies from the inside account.
 	b.Asked = append(b.Asked, wire.APIInfo)
-	return Border{Asked: removeCovered(b.Asked), Heard: removeCovered(b.Heard)}
+	return AccountBoundary{Asked: removeCovered(b.Asked), Heard: removeCovered(b.Heard)}
 }
 
 // removeCovered sorts patterns and returns those that no other pattern covers. If two imports

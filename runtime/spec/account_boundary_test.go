@@ -22,7 +22,7 @@ func TestBorderOf(t *testing.T) {
 		Publish:   []string{"$KV.muster_sleds.*.*", "muster.sled.*.*.prepare", "_INBOX.function.>", "_INBOX.sled.>"},
 		Subscribe: []string{"muster.sled.*.*.prepare sled", "muster.sled.*.*.start sled", "$SRV.PING", "_INBOX.sled.*.*.>"},
 	}
-	b := BorderOf([]Permissions{functions}, []Permissions{hive, operator, reader, sled})
+	b := AccountBoundaryOf([]Permissions{functions}, []Permissions{hive, operator, reader, sled})
 	if want := []string{ // sleds ask each other in their own account
 		"$JS.API.CONSUMER.CREATE.KV_muster_wanted.*.$KV.muster_wanted.*", "$JS.API.INFO", "$KV.muster_reported.*", "$KV.muster_sleds.*.*",
 		"_INBOX.function.>", "muster.declare.>",

@@ -41,9 +41,9 @@ func (b BucketSpec) EventStream() StreamSpec {
 func (g *grants) addCustomFunction(fn *Function) {
 	name, bucket, events := fn.Name, wire.BucketStream(custom.Bucket(fn.Name)), custom.EventStream(fn.Name)
 	g.subscribe(wire.DiscoverySubjects(name)...)
-	g.subscribe(wire.FunctionSubjects(name)+" "+wire.QueueGroup(name), wire.Signs(name))
+	g.subscribe(wire.FunctionSubjects(name)+" "+wire.QueueGroup(name), wire.HeartbeatSubject(name))
 	g.publish(
-		custom.ImportedReplies, custom.AdminReplies, wire.Signs(name), custom.ReportSubject(name), custom.EventsSubject(name, name),
+		custom.ImportedReplies, custom.AdminReplies, wire.HeartbeatSubject(name), custom.ReportSubject(name), custom.EventsSubject(name, name),
 		wire.BucketSubjects(custom.Bucket(name)), wire.APIStreamInfo(bucket), wire.APIMessageGet(bucket), wire.APIPurge(bucket),
 		wire.APIStreamInfo(events), wire.APIMessageGet(events), wire.APILeaderStepDown(events), wire.APIStreamInfo(wire.StreamTriggers),
 	)

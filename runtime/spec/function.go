@@ -30,10 +30,10 @@ type Function struct {
 	Workers     []Worker                // background work on the keys of its buckets
 	Gauges      []Gauge                 // Prometheus gauges
 	Asks        []Ask                   // requests that it sends to other functions
-	Hears       []Hear                  // subjects that it subscribes to, besides those of its ops
+	Hears       []Subscription          // subjects that it subscribes to, besides those of its ops
 	Tasks       []func(context.Context) // goroutines that run for as long as it is served
 	Ready       func() []Check          // additional checks for /readyz; may be nil
-	Glance      *Glance                 // its section of `muster status`; may be nil
+	Glance      *StatusSection          // its section of `muster status`; may be nil
 
 	// Inspects lists buckets of optional functions. The function's replicas report which of them hold
 	// records, so that `muster status` can tell a missing function from an unused one.
@@ -85,8 +85,8 @@ type Ask struct {
 	Added    bool   // see [Function.Added]
 }
 
-// Hear declares a subscription. NATS users of older releases lack the permission for it.
-type Hear struct {
+// Subscription declares a subscription. NATS users of older releases lack the permission for it.
+type Subscription struct {
 	Subject string // may contain wildcards
 	Replies string // the subjects on which the function answers those messages; "" if it does not
 }

@@ -20,14 +20,14 @@ const (
 	timeoutMax     = 60 * time.Second
 )
 
-// Spelled rewrites the names of Muster's headers and of traceparent to their canonical letter case.
+// CanonicalHeaders rewrites the names of Muster's headers and of traceparent to their canonical letter case.
 // It modifies h and returns it, and does not allocate if the names are already canonical. This is
 // needed because NATS preserves case, while HTTP-style libraries send names such as "Traceparent"
 // and "muster-timeout".
 //
 // If a header occurs in several spellings, the canonical one wins, or else the one that sorts
 // first.
-func Spelled(h map[string][]string) map[string][]string {
+func CanonicalHeaders(h map[string][]string) map[string][]string {
 	for name := range h {
 		if canonicalHeaderName(name) != name {
 			return canonicalizeHeaders(h)
@@ -36,7 +36,7 @@ func Spelled(h map[string][]string) map[string][]string {
 	return h
 }
 
-// canonicalizeHeaders is the slow path of [Spelled].
+// canonicalizeHeaders is the slow path of [CanonicalHeaders].
 func canonicalizeHeaders(h map[string][]string) map[string][]string {
 	for _, name := range slices.Sorted(maps.Keys(h)) {
 		canonical := canonicalHeaderName(name)
@@ -73,7 +73,7 @@ type Inbound struct {
 	Reply   string
 	Data    []byte
 	Read    bool                // Data has been decoded, so any later validation error comes from the handler
-	Header  map[string][]string // normalized by [Spelled]
+	Header  map[string][]string // normalized by [CanonicalHeaders]
 	Arrived time.Time           // when it arrived, or when it was sent if that is known to be earlier
 
 	ids       []string      // values of the subject's parameters; set by Parse

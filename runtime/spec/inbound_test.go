@@ -28,13 +28,13 @@ func TestHeaders_MeanTheSameInAnyLetterCase(t *testing.T) {
 		},
 		"none": {nil, nil},
 	} {
-		if diff := cmp.Diff(c.want, Spelled(c.sent)); diff != "" {
+		if diff := cmp.Diff(c.want, CanonicalHeaders(c.sent)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
 	}
 }
 
-// Every header in wire/header.go must be in canonical form, or [Spelled] would rename it. The test
+// Every header in wire/header.go must be in canonical form, or [CanonicalHeaders] would rename it. The test
 // reads the source file so that it covers new headers too.
 func TestHeaders_OfTheContractAreTheirOwnSpelling(t *testing.T) {
 	t.Parallel()
@@ -63,7 +63,7 @@ func TestHeaders_AreReadWithoutAllocating(t *testing.T) {
 	op := &Op{Name: "view", IDs: []string{"hive"}}
 	in := &Inbound{Subject: "muster.declare.view.h1"}
 	took := testing.AllocsPerRun(100, func() {
-		in.Header = Spelled(header)
+		in.Header = CanonicalHeaders(header)
 		if err := in.Parse(wire.Declare, op); err != nil || in.trace == "" {
 			t.Fatal(err, in.trace)
 		}

@@ -138,7 +138,7 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 	in.Read = !o.TakesRaw() // the body is decoded, so a later InvalidRequest error comes from the handler
 	r.Origin = store.Origin{RequestID: in.RequestID, Trace: in.trace, Cause: in.Cause, Trigger: in.Trigger, Hops: in.Hops}
 	if o.Changes {
-		r.Origin.By = cmp.Or(in.By, ByOf(in.Header)) // the author: preset for a trigger, otherwise the NATS user
+		r.Origin.By = cmp.Or(in.By, SenderOf(in.Header)) // the author: preset for a trigger, otherwise the NATS user
 		if name := in.First(wire.HeaderRollout); name != "" && r.Origin.By == "" && wire.ValidName(name) {
 			// The request comes from a rollout, a gradual change to many hosts. The store combines
 			// only changes by the same author into one write. Naming the rollout as the author
@@ -157,9 +157,9 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 		if err != nil {
 			return nil, err
 		}
-		r.Origin.Digest, r.Origin.MemoKey = digest, wire.MemoKey(o.Name, in.ids, in.RequestID)
+		r.Origin.Digest, r.Origin.MemoKey = digest, wire.IdempotencyKey(o.Name, in.ids, in.RequestID)
 		if in.Trigger {
-			r.Origin.MemoKey = wire.TriggerMemoKey(o.Name, in.ids, in.RequestID)
+			r.Origin.MemoKey = wire.TriggerIdempotencyKey(o.Name, in.ids, in.RequestID)
 		}
 	}
 	return r, nil

@@ -66,7 +66,7 @@ func NeededOf(fns []Function, inbox string) Permissions {
 		}
 	}
 	p := PermissionsOf(original, inbox)
-	p.Publish, p.Subscribe = slices.DeleteFunc(p.Publish, isOptionalPublish), slices.DeleteFunc(p.Subscribe, wire.IsSigns)
+	p.Publish, p.Subscribe = slices.DeleteFunc(p.Publish, isOptionalPublish), slices.DeleteFunc(p.Subscribe, wire.IsHeartbeatSubject)
 	p.Subscribe = slices.DeleteFunc(p.Subscribe, func(s string) bool { return s == wire.ReplicaHealth("*") })
 	return p
 }
@@ -75,7 +75,7 @@ func NeededOf(fns []Function, inbox string) Permissions {
 // to subject, a permission that older NATS users lack. The comments give the effect of lacking each
 // permission.
 func isOptionalPublish(subject string) bool {
-	return wire.IsSigns(subject) || // Without heartbeats (Signs), replicas compete for writes and are slower.
+	return wire.IsHeartbeatSubject(subject) || // Without heartbeats (Signs), replicas compete for writes and are slower.
 		wire.IsDiscovery(subject) || // Replicas of older releases go undetected.
 		subject == wire.APIMessageGet(wire.StreamEvents) || // Replicas cannot read a bucket's last event, and use the stream info alone.
 		subject == wire.APIInfo || // The account's storage limit is unknown.
@@ -185,8 +185,8 @@ func (g *grants) addFunction(fn *Function) {
 	}
 	if fn.Triggerable() {
 		// Signs is the subject of the replicas' heartbeats.
-		g.publish(wire.Signs(fn.Path()), wire.Ping(fn.Name), wire.APIInfo)
-		g.subscribe(wire.Signs(fn.Path()), wire.ReplicaHealth("*"))
+		g.publish(wire.HeartbeatSubject(fn.Path()), wire.Ping(fn.Name), wire.APIInfo)
+		g.subscribe(wire.HeartbeatSubject(fn.Path()), wire.ReplicaHealth("*"))
 		g.addDurable(wire.StreamTriggers, wire.DurableTriggers(fn.Name), wire.TriggersOf(fn.Name))
 		g.addDeadLettering()
 	}
@@ -283,7 +283,7 @@ func (g *grants) addBucket(use Use) {
 		// Buckets of records or leases also hold idempotency records, unless the function writes
 		// through a raw store.Log.
 		if (b.Record || b.Leases) && !use.Log {
-			g.publish(wire.MemoSubjects(b.Name))
+			g.publish(wire.IdempotencySubjects(b.Name))
 		}
 	}
 }

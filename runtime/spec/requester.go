@@ -15,17 +15,17 @@ import (
 // maxRequesterLen is the length in bytes to which a requester's name is truncated.
 const maxRequesterLen = 256
 
-// requesterCache maps recent values of the header that [ByOf] reads to the results of ByOf. All
+// requesterCache maps recent values of the header that [SenderOf] reads to the results of ByOf. All
 // requests from one connection have the same header, so this avoids most JSON decoding.
 var requesterCache Recent[string]
 
-// ByOf returns the sender of a request, according to the header [wire.HeaderRequestInfo]: the NATS
+// SenderOf returns the sender of a request, according to the header [wire.HeaderRequestInfo]: the NATS
 // user's name, or its public key if it authenticates with a key or a JWT. It returns "" if the
 // header is missing or malformed.
 //
 // The NATS server sets that header only on requests that cross between accounts. If Muster shares
 // an account with its callers, they can forge it.
-func ByOf(header map[string][]string) string {
+func SenderOf(header map[string][]string) string {
 	values := header[wire.HeaderRequestInfo]
 	if len(values) == 0 {
 		return ""

@@ -22,12 +22,12 @@ func TestByOf_IsWhomTheServerVouchesFor(t *testing.T) {
 		`{"user":"` + strings.Repeat("x", maxRequesterLen-1) + `\u00e9..."}`: strings.Repeat("x", maxRequesterLen-1),
 	} {
 		for range 2 { // the second is remembered
-			if got := ByOf(map[string][]string{wire.HeaderRequestInfo: {info}}); got != want {
+			if got := SenderOf(map[string][]string{wire.HeaderRequestInfo: {info}}); got != want {
 				t.Errorf("%.80s: %q, want %q", info, got, want)
 			}
 		}
 	}
-	if got := ByOf(map[string][]string{"nats-request-info": {`{"user":"mallory"}`}}); got != "" {
+	if got := SenderOf(map[string][]string{"nats-request-info": {`{"user":"mallory"}`}}); got != "" {
 		t.Errorf("another letter case is a caller's: %q", got)
 	}
 }

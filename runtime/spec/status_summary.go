@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// Glance describes the section that a function (one of Muster's NATS micro services) contributes to
+// StatusSection describes the section that a function (one of Muster's NATS micro services) contributes to
 // `muster status` and to the web dashboard. Its Look callback runs in the process that displays the
 // status, so it can get information only by sending requests to the function's ops (operations).
-type Glance struct {
+type StatusSection struct {
 	Title string   // the items that the section counts, such as "services"
 	More  string   // the command that lists all items
 	Ops   []string // the read-only ops that Look and the dashboard's pages call; used to derive permissions
@@ -30,9 +30,9 @@ type AskOp func(ctx context.Context, op string, body, reply any, ids ...string) 
 // that displays them must escape control characters and markup.
 type Summary struct {
 	// Counts has the number of items in each state. An item is in at most one count whose grade is
-	// not [Well] (healthy). Counts of 0 are not shown.
+	// not [Healthy] (healthy). Counts of 0 are not shown.
 	Counts []Count
-	// Findings lists the items whose grade is not [Well]. Up to [FindingsMax] are shown, worst
+	// Findings lists the items whose grade is not [Healthy]. Up to [FindingsMax] are shown, worst
 	// grade first and, within a grade, in the order of this slice.
 	Findings []Finding
 	// Age is how old the function's data was when it replied, for example because it was cached.
@@ -93,15 +93,15 @@ type Grade string
 
 // Grades, from least to most severe.
 const (
-	Well     Grade = "well"      // healthy
-	UnderWay Grade = "under_way" // in progress or informational; not a fault
-	Wrong    Grade = "wrong"     // a fault; `muster status` exits with 1
+	Healthy    Grade = "well"      // healthy
+	InProgress Grade = "under_way" // in progress or informational; not a fault
+	Faulty     Grade = "wrong"     // a fault; `muster status` exits with 1
 )
 
-// Add counts the item f under its state and grade. Unless the grade is [Well], it also appends f to
+// Add counts the item f under its state and grade. Unless the grade is [Healthy], it also appends f to
 // the findings.
 func (s *Summary) Add(f Finding) {
-	if f.Grade != Well {
+	if f.Grade != Healthy {
 		s.Findings = append(s.Findings, f)
 	}
 	for i, c := range s.Counts {

@@ -124,7 +124,7 @@ func (s *Store[D]) resolveFailure(a *attempt[D], err error) (revision uint64, _ 
 		case conflict && !a.maybeStored, errors.Is(err, errAbandoned):
 			return 0, err
 		case conflict: // the conflict may be with an earlier copy of this write
-		case errors.Is(err, ErrUnsure): // the write was not acknowledged
+		case errors.Is(err, ErrUnacknowledged): // the write was not acknowledged
 			a.maybeStored = true
 		case isFinal(err):
 			return 0, markUnknownIf(err, a.maybeStored)

@@ -217,7 +217,7 @@ func outcomeOf(err error) pacer.Outcome {
 		return pacer.Stored
 	case conflict:
 		return pacer.Conflict
-	case errors.Is(err, ErrUnsure):
+	case errors.Is(err, ErrUnacknowledged):
 		return pacer.TimedOut
 	}
 	return pacer.Failed

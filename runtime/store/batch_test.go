@@ -37,7 +37,7 @@ func (l *slowLog) Write(ctx context.Context, entries []Entry) (uint64, error) {
 	revision, err := l.Memory.Write(context.Background(), entries)
 	if ctx.Err() != nil {
 		l.expired.Add(1)
-		return 0, ErrUnsure
+		return 0, ErrUnacknowledged
 	}
 	return revision, err
 }
@@ -150,7 +150,7 @@ type unacknowledgedLog struct{ *Memory }
 
 func (unacknowledgedLog) Write(ctx context.Context, _ []Entry) (uint64, error) {
 	<-ctx.Done()
-	return 0, ErrUnsure
+	return 0, ErrUnacknowledged
 }
 
 // Writes that wait behind unacknowledged ones learn of an outage as soon as those do.

@@ -18,12 +18,12 @@ func TestStore_ContentionOnASharedKeyIsNoOutage(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 				defer cancel()
 				began := time.Now()
-				_, err := s.UpdateAlone(ctx, "k", Origin{}, func(*string, Position) (Verdict, error) {
+				_, err := s.UpdateAlone(ctx, "k", Origin{}, func(*string, Position) (Decision, error) {
 					shared, err := Read(ctx, log, "shared")
 					if time.Since(began) < rivalsFor {
 						log.Put("shared", []byte("rival"))
 					}
-					return Verdict{Changed: true, With: []Entry{{Key: "shared", Follows: shared.Revision}}}, err
+					return Decision{Changed: true, With: []Entry{{Key: "shared", Follows: shared.Revision}}}, err
 				})
 				if got := codeOf(err); got != want {
 					t.Errorf("rivals for %v, conflicts without a revision %t: got %v, want %q", rivalsFor, dumb, err, want)
@@ -73,7 +73,7 @@ func TestRemoveAt_AnUnacknowledgedRemovalIsUnknown(t *testing.T) {
 	withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 		log.Fault(func(op, _ string) error {
 			if op == "acked" {
-				return ErrUnsure
+				return ErrUnacknowledged
 			}
 			return nil
 		})

@@ -6,7 +6,7 @@ import (
 )
 
 // decision is one change of a group, through DecideThen.
-type decision = func(doc map[string]int) (Verdict, error)
+type decision = func(doc map[string]int) (Decision, error)
 
 // commitGroup queues decisions behind a held write, so that they form one group. It returns their results.
 func commitGroup(t *testing.T, log *Memory, decisions ...decision) []Result[map[string]int] {
@@ -23,7 +23,7 @@ func commitGroup(t *testing.T, log *Memory, decisions ...decision) []Result[map[
 	var pending sync.WaitGroup
 	for i, decide := range append([]decision{increment("first")}, decisions...) {
 		pending.Add(1)
-		s.DecideThen(t.Context(), "k", Origin{}, func(doc map[string]int, _ Position) (Verdict, error) { return decide(doc) },
+		s.DecideThen(t.Context(), "k", Origin{}, func(doc map[string]int, _ Position) (Decision, error) { return decide(doc) },
 			func(r Result[map[string]int], _ error) { results[i] = r; pending.Done() })
 		<-held
 	}
@@ -33,21 +33,21 @@ func commitGroup(t *testing.T, log *Memory, decisions ...decision) []Result[map[
 }
 
 func increment(name string, with ...Entry) decision {
-	return func(doc map[string]int) (Verdict, error) {
+	return func(doc map[string]int) (Decision, error) {
 		doc[name]++
-		return Verdict{Changed: true, With: with}, nil
+		return Decision{Changed: true, With: with}, nil
 	}
 }
 
-func deleteDoc(doc map[string]int) (Verdict, error) {
+func deleteDoc(doc map[string]int) (Decision, error) {
 	clear(doc)
-	return Verdict{Changed: true, Removed: true}, nil
+	return Decision{Changed: true, Removed: true}, nil
 }
 
 func TestDecideThen_GroupEqualsItsChangesInOrder(t *testing.T) {
 	side := func(value string) Entry { return Entry{Key: "side", Value: []byte(value), Unconditional: true} }
-	rejected := func(map[string]int) (Verdict, error) {
-		return Verdict{Changed: true, With: []Entry{side("rejected")}}, errRequestIDReused()
+	rejected := func(map[string]int) (Decision, error) {
+		return Decision{Changed: true, With: []Entry{side("rejected")}}, errRequestIDReused()
 	}
 	for name, c := range map[string]struct {
 		group     []decision

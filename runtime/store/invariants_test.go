@@ -69,7 +69,7 @@ func (w *simulation) start(r *request, replica int) {
 	w.requests = append(w.requests, r)
 	var from store.Origin
 	if r.id != "" {
-		from = store.Origin{RequestID: r.id, MemoKey: wire.MemoKey("set", []string{r.key}, r.id), Digest: r.body}
+		from = store.Origin{RequestID: r.id, MemoKey: wire.IdempotencyKey("set", []string{r.key}, r.id), Digest: r.body}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	r.cancel = cancel

@@ -16,7 +16,7 @@ import (
 // increasing but not consecutive. "The leader" is the NATS server that leads the bucket's stream.
 // Package kv implements Log on JetStream, and [Memory] implements it for tests.
 //
-// A method fails with [*Conflict], [ErrUnsure], [ErrGone], or a [*wire.Error], which the store
+// A method fails with [*Conflict], [ErrUnacknowledged], [ErrGone], or a [*wire.Error], which the store
 // passes on to its caller. The store treats any other error as transient and retries.
 type Log interface {
 	// Bucket returns the bucket's name.
@@ -80,9 +80,9 @@ func (c *Conflict) Error() string {
 }
 
 var (
-	// ErrUnsure reports that a write was not acknowledged. It may be stored already, later or
+	// ErrUnacknowledged reports that a write was not acknowledged. It may be stored already, later or
 	// never.
-	ErrUnsure = errors.New("write was not acknowledged")
+	ErrUnacknowledged = errors.New("write was not acknowledged")
 	// ErrGone reports that a revision is no longer stored.
 	ErrGone = errors.New("revision no longer stored")
 )

@@ -135,11 +135,11 @@ func (n *network) complete(t rapid.TB, c *call, fate int) {
 		c.reply <- reply{err: &store.Conflict{}}
 	case fate == requestLost:
 		n.late = append(n.late, c)
-		c.reply <- reply{err: store.ErrUnsure}
+		c.reply <- reply{err: store.ErrUnacknowledged}
 	default:
 		number, err := n.write(t, c.entries)
 		if fate == replyLost {
-			err = store.ErrUnsure
+			err = store.ErrUnacknowledged
 		}
 		c.reply <- reply{number: number, err: err}
 	}

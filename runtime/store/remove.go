@@ -46,7 +46,7 @@ func writeMarker(ctx context.Context, log Log, marker Entry) (removed bool, err 
 	maybeStored := false
 	_, err = withRetries(ctx, log, func(ctx context.Context) (uint64, error) {
 		revision, err := log.Write(ctx, []Entry{marker})
-		maybeStored = maybeStored || errors.Is(err, ErrUnsure) // ErrUnsure: not acknowledged
+		maybeStored = maybeStored || errors.Is(err, ErrUnacknowledged) // ErrUnsure: not acknowledged
 		return revision, err
 	})
 	if err == nil {

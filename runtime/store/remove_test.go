@@ -17,7 +17,7 @@ func (d *lostAckLog) Write(ctx context.Context, entries []Entry) (uint64, error)
 	revision, err := d.Memory.Write(ctx, entries)
 	if !d.written {
 		d.written = true
-		return 0, ErrUnsure
+		return 0, ErrUnacknowledged
 	}
 	return revision, err
 }

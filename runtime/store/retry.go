@@ -69,7 +69,7 @@ func withRetriesUntil[T any](ctx context.Context, log Log, deadline time.Time, c
 			timeout := wire.Errorf(wire.DeadlineExceeded, "the deadline passed while waiting for the store").Because(err)
 			// After an unacknowledged write (ErrUnsure), the outcome is "unknown" instead of "not
 			// applied".
-			return result, markUnknownIf(timeout.With("outcome", wire.NotApplied), errors.Is(err, ErrUnsure))
+			return result, markUnknownIf(timeout.With("outcome", wire.NotApplied), errors.Is(err, ErrUnacknowledged))
 		}
 		if overdue(log, deadline) || !Awaited(ctx) {
 			return result, unavailableError(log, err)

@@ -43,7 +43,7 @@ func TestPursue_AnEarlierMemoIsNoWriteUnderWay(t *testing.T) {
 			if writes++; writes == 1 { // the write of "a": the others wait behind it, and go together
 				time.Sleep(time.Millisecond)
 			} else if writes == 2 {
-				return ErrUnsure
+				return ErrUnacknowledged
 			}
 			return nil
 		})

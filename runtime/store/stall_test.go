@@ -107,7 +107,7 @@ func (s *stallScenario) send(name string, to int, id string) {
 	s.sent[name] = append(s.sent[name], sent)
 	from := Origin{}
 	if id != "" {
-		from = Origin{RequestID: id, MemoKey: wire.MemoKey("set", []string{"k"}, id), Digest: "aa"}
+		from = Origin{RequestID: id, MemoKey: wire.IdempotencyKey("set", []string{"k"}, id), Digest: "aa"}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

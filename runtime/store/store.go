@@ -116,9 +116,9 @@ type Config struct {
 	Log       func(msg string, args ...any) // not used by the store
 }
 
-// MemoTTL is the default lifetime of an idempotency record, which holds the outcome of a request
+// IdempotencyTTL is the default lifetime of an idempotency record, which holds the outcome of a request
 // with an id.
-const MemoTTL = 10 * time.Minute
+const IdempotencyTTL = 10 * time.Minute
 
 // TriggerWindow is how long after its first attempt a trigger may be attempted again.
 const TriggerWindow = 24 * time.Hour
@@ -128,7 +128,7 @@ const TriggerWindow = 24 * time.Hour
 const TriggerIdempotencyTTL = TriggerWindow + time.Hour
 
 func (c Config) withDefaults() Config {
-	c.MemoTTL = cmp.Or(c.MemoTTL, MemoTTL)
+	c.MemoTTL = cmp.Or(c.MemoTTL, IdempotencyTTL)
 	if c.Now == nil {
 		c.Now = time.Now
 	}
@@ -204,9 +204,9 @@ type Position struct {
 	Last     uint64 // latest revision of the key: the document's, or that of the tombstone that deleted it
 }
 
-// Verdict is the decision that the callback of [Store.UpdateAlone] or [Store.DecideThen] makes about
+// Decision is the decision that the callback of [Store.UpdateAlone] or [Store.DecideThen] makes about
 // a document. The zero value leaves the stored document unchanged.
-type Verdict struct {
+type Decision struct {
 	Changed bool              // write the modified document
 	Removed bool              // replace the document with a tombstone, whose event has no data
 	Header  map[string]string // additional headers for the event
@@ -219,7 +219,7 @@ type Verdict struct {
 // decide, or that deletes the document. The change gets its own revision, and other writers of the
 // key in this process wait until it is done. decide receives a copy of the document and is called
 // again after every conflict.
-func (s *Store[D]) UpdateAlone(ctx context.Context, key string, origin Origin, decide func(doc D, at Position) (Verdict, error)) (Result[D], error) {
+func (s *Store[D]) UpdateAlone(ctx context.Context, key string, origin Origin, decide func(doc D, at Position) (Decision, error)) (Result[D], error) {
 	return wait(func(callback func(Result[D], error)) {
 		s.submit(key, &waiter[D]{ctx: ctx, origin: origin, decide: decide, alone: true, callback: callback})
 	})
@@ -229,7 +229,7 @@ func (s *Store[D]) UpdateAlone(ctx context.Context, key string, origin Origin, d
 // keys with it. Unlike [Store.UpdateAlone], it takes part in group commit, so decide has the
 // obligations of a [Change], and must reset a document that it deletes. If several changes of a
 // group write the same other key, the last one wins.
-func (s *Store[D]) DecideThen(ctx context.Context, key string, origin Origin, decide func(doc D, at Position) (Verdict, error), callback func(Result[D], error)) {
+func (s *Store[D]) DecideThen(ctx context.Context, key string, origin Origin, decide func(doc D, at Position) (Decision, error), callback func(Result[D], error)) {
 	s.submit(key, &waiter[D]{ctx: ctx, origin: origin, decide: decide, callback: callback})
 }
 

@@ -30,7 +30,7 @@ type waiter[D any] struct {
 	change Change[D]
 	// decide is set instead of change by [Store.UpdateAlone] and [Store.DecideThen]. Unlike change, it
 	// can delete the document and write other keys.
-	decide      func(D, Position) (Verdict, error)
+	decide      func(D, Position) (Decision, error)
 	alone       bool                   // decide may block, and needs its own revision
 	callback    func(Result[D], error) // receives the outcome
 	stage       atomic.Int32
@@ -43,7 +43,7 @@ type waiter[D any] struct {
 	result      Result[D]
 	err         error
 	changed     bool       // whether the change modified the document in the current attempt
-	verdict     Verdict    // result of decide in the current attempt
+	verdict     Decision   // result of decide in the current attempt
 	rejection   error      // why the change was rejected in the current attempt; usually the error from change or decide
 	duplicateOf *waiter[D] // earlier waiter in the group with the same request id and body
 

@@ -63,10 +63,10 @@ func plainHeaders(h nats.Header) nats.Header {
 	return plain
 }
 
-// Revived converts a dead letter back to a trigger, ready to be published again. The trigger starts
+// FromDeadLetter converts a dead letter back to a trigger, ready to be published again. The trigger starts
 // over, without its expiry time and hop count. Revived cannot restore data or headers that were
 // dropped because the dead letter was too large.
-func Revived(subject string, header nats.Header, data []byte) *nats.Msg {
+func FromDeadLetter(subject string, header nats.Header, data []byte) *nats.Msg {
 	h := plainHeaders(header)
 	for _, name := range []string{wire.HeaderDeadCode, wire.HeaderDeadError, wire.HeaderDeliveries, wire.HeaderStreamSequence, wire.HeaderExpires, wire.HeaderHops} {
 		delete(h, name)
@@ -89,7 +89,7 @@ func (d *Delivery) deadLetter(e *wire.Error) {
 // win.
 func (d *Delivery) deadLetterLater(e *wire.Error) {
 	// Wait 6 s: two of the intervals at which a replica sends in-progress acks for a trigger.
-	d.reason, d.due = e, time.Now().Add(2*queue.SignOf)
+	d.reason, d.due = e, time.Now().Add(2*queue.HeartbeatInterval)
 	d.triggers.mu.Lock()
 	queued := d.triggers.unsent.add(d)
 	d.triggers.mu.Unlock()
@@ -104,7 +104,7 @@ func (d *Delivery) deadLetterLater(e *wire.Error) {
 // publishDeadLetter publishes d's dead letter asynchronously. If that fails, keepForRetry keeps d
 // for another attempt or returns it to the work queue.
 func (d *Delivery) publishDeadLetter() {
-	if !d.Held() { // possibly redelivered: the new owner retries or dead-letters the trigger
+	if !d.Owned() { // possibly redelivered: the new owner retries or dead-letters the trigger
 		d.finish()
 		return
 	}
@@ -118,7 +118,7 @@ func (d *Delivery) publishDeadLetter() {
 			d.triggers.keepForRetry(d, err)
 			return
 		}
-		d.Drop() // terminates the trigger in the work queue
+		d.Term() // terminates the trigger in the work queue
 		// Count and log the dead letter once. If a delayed one (due is set) is a duplicate, another
 		// replica stored and counted it. Any other duplicate is taken to be this replica's own
 		// earlier publish, whose ack was lost.

@@ -83,7 +83,7 @@ func (t *Triggers) keepForRetry(d *Delivery, cause error) {
 	// two intervals between in-progress acks (SignOf). A replica that has the reason retries once
 	// per interval, and so can store its more informative dead letter first.
 	if !d.due.IsZero() {
-		d.due = time.Now().Add(2 * queue.SignOf)
+		d.due = time.Now().Add(2 * queue.HeartbeatInterval)
 	}
 	t.mu.Unlock()
 	if !alreadyLogged {
@@ -123,7 +123,7 @@ func (t *Triggers) retryUnsent(n int) {
 func (t *Triggers) requeueUnsent() {
 	t.mu.Lock()
 	t.unsent.closed = true
-	all := t.unsent.claimDue(len(t.unsent.byID), time.Now().Add(2*queue.SignOf)) // include the delayed ones
+	all := t.unsent.claimDue(len(t.unsent.byID), time.Now().Add(2*queue.HeartbeatInterval)) // include the delayed ones
 	t.mu.Unlock()
 	for _, d := range all {
 		d.requeue()

@@ -28,7 +28,7 @@ func decodeRequest(subject string, header map[string][]string, data []byte) (*sp
 	in.RequestID = wire.TriggerID(e.Source(), e.ID())
 	// Spelled normalizes the case of header names in place. Clone first, because a trigger that
 	// fails is dead-lettered with its original headers.
-	sent := spec.Spelled(maps.Clone(header))
+	sent := spec.CanonicalHeaders(maps.Clone(header))
 	for _, name := range []string{wire.HeaderTimeout, wire.HeaderAPIVersion, wire.HeaderTraceparent, wire.HeaderExpires, wire.HeaderHops} {
 		if v, ok := sent[name]; ok {
 			in.Header[name] = v

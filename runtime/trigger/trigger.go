@@ -113,12 +113,12 @@ func ConsumerConfig(function string) jetstream.ConsumerConfig {
 	}
 }
 
-// Look requests an immediate poll of the JetStream consumer's state. It does not wait for the
+// Poll requests an immediate poll of the JetStream consumer's state. It does not wait for the
 // result.
-func (t *Triggers) Look() { t.consumer.Look() }
+func (t *Triggers) Poll() { t.consumer.Poll() }
 
-// Rest pauses (true) or resumes (false) the fetching of triggers on this replica.
-func (t *Triggers) Rest(paused bool) { t.consumer.Rest(paused) }
+// SetPaused pauses (true) or resumes (false) the fetching of triggers on this replica.
+func (t *Triggers) SetPaused(paused bool) { t.consumer.SetPaused(paused) }
 
 // Check returns the readiness check of the JetStream consumer.
 func (t *Triggers) Check() spec.Check {
@@ -139,7 +139,7 @@ func (t *Triggers) Run(ctx context.Context, scanUnroutable bool) {
 		p = queue.NewPuller(t.link, t.consumer, maxConcurrent/pullers, func(m *queue.Message) { t.handle(p, m) })
 		all.Go(func() { p.Run(ctx) })
 	}
-	all.Go(func() { t.consumer.Tend(ctx) }) // polls the consumer, and recreates it if it is missing
+	all.Go(func() { t.consumer.Run(ctx) }) // polls the consumer, and recreates it if it is missing
 	all.Wait()
 	t.requeueUnsent()
 }
@@ -154,7 +154,7 @@ func (t *Triggers) Wait() {
 // sendHeartbeats periodically sends in-progress acks for long-running deliveries, which prevents
 // their redelivery. It also retries unsent dead letters. It runs until Wait returns.
 func (t *Triggers) sendHeartbeats() {
-	tick := time.NewTicker(queue.SignOf) // the heartbeat interval
+	tick := time.NewTicker(queue.HeartbeatInterval) // the heartbeat interval
 	defer tick.Stop()
 	for {
 		select {
@@ -164,13 +164,13 @@ func (t *Triggers) sendHeartbeats() {
 			t.mu.Lock()
 			var longRunning []*Delivery
 			for d := range t.active {
-				if now.Sub(d.Sent) > queue.SignOf/2 { // Sent is when the message was received
+				if now.Sub(d.Sent) > queue.HeartbeatInterval/2 { // Sent is when the message was received
 					longRunning = append(longRunning, d)
 				}
 			}
 			t.mu.Unlock()
 			for _, d := range longRunning {
-				d.Alive() // sends the in-progress ack
+				d.Heartbeat() // sends the in-progress ack
 			}
 			t.retryUnsent(retryBatchSize)
 			t.attempts.forget(now)
@@ -186,7 +186,7 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 	// redelivered because its in-progress acks were late. Also ignore it if it arrived so late that
 	// the server may have redelivered it to another replica (Held is false).
 	awaitsDeadLetter := t.unsent.byID[d.id()] != nil
-	if awaitsDeadLetter || !d.Held() {
+	if awaitsDeadLetter || !d.Owned() {
 		t.mu.Unlock()
 		p.Release()
 		return
@@ -222,7 +222,7 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 
 // Succeed acknowledges the trigger. Call it only after the trigger's change is stored.
 func (d *Delivery) Succeed() {
-	d.Done() // ack
+	d.Ack() // ack
 	d.triggers.counts.Applied.Add(1)
 	d.finish()
 }
@@ -240,7 +240,7 @@ func (d *Delivery) Fail(e *wire.Error) {
 
 // requeue returns the trigger to the queue for redelivery after the retry delay.
 func (d *Delivery) requeue() {
-	d.Again(d.retryDelay()) // nak
+	d.Nak(d.retryDelay()) // nak
 	d.finish()
 }
 

@@ -97,7 +97,7 @@ func TestTriggers_AStoppedWorkerLeavesThemToOthers(t *testing.T) {
 		publish(t, q, "1", `{}`)
 		d := <-taken
 		d.Sign.Add(-int64(queue.AckWait)) // what the clock shows behind it
-		if d.Held() {
+		if d.Owned() {
 			t.Error("it would be carried out")
 		}
 		d.Fail(wire.Errorf(wire.InvalidRequest, "as it looked before"))

@@ -106,7 +106,7 @@ func (t *Triggers) pendingOf(ctx context.Context, function string) (pending uint
 	ctx, cancel := context.WithTimeout(ctx, scanInterval)
 	defer cancel()
 	var denied atomic.Bool
-	defer t.link.Tries(wire.APIConsumerInfo(wire.StreamTriggers, durable), func() { denied.Store(true); cancel() })()
+	defer t.link.ExpectDenied(wire.APIConsumerInfo(wire.StreamTriggers, durable), func() { denied.Store(true); cancel() })()
 	c, err := t.link.JS.Consumer(ctx, wire.StreamTriggers, durable)
 	switch {
 	case err == nil:
@@ -121,7 +121,7 @@ func (t *Triggers) pendingOf(ctx context.Context, function string) (pending uint
 // deletes the trigger from s. Several replicas (Muster processes) may do this for the same trigger.
 // The server stores the dead letter once, and only the replica whose delete succeeds counts it.
 func (t *Triggers) deadLetterUnroutable(ctx context.Context, s jetstream.Stream, subject string) error {
-	request, err := json.Marshal(server.Get{NextFor: subject, Seq: 1})
+	request, err := json.Marshal(server.GetRequest{NextFor: subject, Seq: 1})
 	if err != nil {
 		return fmt.Errorf("encode message get: %w", err)
 	}
@@ -129,7 +129,7 @@ func (t *Triggers) deadLetterUnroutable(ctx context.Context, s jetstream.Stream,
 	if err != nil {
 		return fmt.Errorf("read a trigger: %w", err)
 	}
-	var got server.Got
+	var got server.GetReply
 	if err := json.Unmarshal(reply.Data, &got); err != nil {
 		return fmt.Errorf("decode message get: %w", err)
 	}

@@ -34,13 +34,13 @@ func TestSightDates_WhatCameAfter(t *testing.T) {
 	at := func(revision uint64, after time.Duration) wire.Revision {
 		return wire.Revision{Revision: revision, Time: server.Add(after)}
 	}
-	last, wrong := Sight{Revision: at(7, 0), Stored: now.Add(-time.Minute)}, now.Add(-time.Hour)
+	last, wrong := Observation{Revision: at(7, 0), Stored: now.Add(-time.Minute)}, now.Add(-time.Hour)
 	for what, c := range map[string]struct {
-		last Sight
+		last Observation
 		r    wire.Revision
 		want time.Time
 	}{
-		"nothing was heard":  {Sight{}, at(7, 0), wrong},
+		"nothing was heard":  {Observation{}, at(7, 0), wrong},
 		"the same":           {last, at(7, 0), last.Stored},
 		"3 s later":          {last, at(8, 3*time.Second), last.Stored.Add(3 * time.Second)},
 		"of a bucket before": {last, at(8, -time.Second), wrong},

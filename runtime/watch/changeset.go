@@ -8,20 +8,22 @@ import (
 	"muster/runtime/internal/syncx"
 )
 
-// News is a set of changed names with a wake-up channel. Producers call Add, which never blocks. A
+// ChangeSet is a set of changed names with a wake-up channel. Producers call Add, which never blocks. A
 // single consumer waits on C and then calls Take. Repeated changes to one name are coalesced.
-type News struct {
+type ChangeSet struct {
 	C chan struct{} // receives a signal after Add; several calls may share one signal
 
 	mu    sync.Mutex
 	names map[string]struct{}
 }
 
-// NewNews returns an empty set.
-func NewNews() *News { return &News{C: make(chan struct{}, 1), names: map[string]struct{}{}} }
+// NewChangeSet returns an empty set.
+func NewChangeSet() *ChangeSet {
+	return &ChangeSet{C: make(chan struct{}, 1), names: map[string]struct{}{}}
+}
 
 // Add adds a name to the set and signals C. It does not block.
-func (n *News) Add(name string) {
+func (n *ChangeSet) Add(name string) {
 	n.mu.Lock()
 	n.names[name] = struct{}{}
 	n.mu.Unlock()
@@ -29,7 +31,7 @@ func (n *News) Add(name string) {
 }
 
 // Take empties the set and returns its names in no particular order.
-func (n *News) Take() []string {
+func (n *ChangeSet) Take() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	names := slices.AppendSeq(make([]string, 0, len(n.names)), maps.Keys(n.names))

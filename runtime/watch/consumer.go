@@ -11,13 +11,13 @@ import (
 	"muster/runtime/link"
 )
 
-// Hearing is an ordered, ephemeral push consumer of a stream that fails as soon as a message may
-// have been missed. Fill in the fields and call [Hearing.Run].
+// Consumer is an ordered, ephemeral push consumer of a stream that fails as soon as a message may
+// have been missed. Fill in the fields and call [Consumer.Run].
 //
 // Began, Take and Idle are never called concurrently, but Look may overlap with the latter two.
 // A callback that returns an error ends Run with that error. No callback is called after Run has
 // returned. All callbacks except Take are optional.
-type Hearing struct {
+type Consumer struct {
 	Kind      string // prefix of the consumer's name
 	Stream    string
 	Filter    string // subject filter; empty for the whole stream
@@ -39,7 +39,7 @@ type Hearing struct {
 // Run creates the consumer on the NATS connection l and delivers its messages. It returns nil when
 // ctx is done or Life is over. A value received from stop also ends Run and is returned; stop may
 // be nil.
-func (h *Hearing) Run(ctx context.Context, l *link.Link, stop <-chan error) error {
+func (h *Consumer) Run(ctx context.Context, l *link.Link, stop <-chan error) error {
 	r := reader.Reader{
 		Link: l, Name: h.Kind, Stream: h.Stream, Filter: h.Filter, Policy: h.Policy, StartSeq: h.From, HeadersOnly: h.Headers,
 		Heartbeat: h.Heartbeat, IdleTimeout: h.Silence, MaxPendingBytes: h.Pending, Lifetime: h.Life,

@@ -5,7 +5,7 @@
 //   - [Follow] watches the current value of one key.
 //   - [All] watches every new revision in a bucket.
 //   - [Mirror] keeps an in-memory copy of a bucket and tells its caller when the copy may be stale.
-//   - [Hearing] reads any JetStream stream, not only a bucket's, through a single consumer.
+//   - [Consumer] reads any JetStream stream, not only a bucket's, through a single consumer.
 //
 // A plain NATS watcher can stop delivering without an error: for about 20 s after a server restart,
 // and permanently when its bucket is recreated. The watches here detect that from missed heartbeats

@@ -50,21 +50,21 @@ func All(ctx context.Context, l *link.Link, bucket string, notify func(wire.Revi
 	r.Loop(ctx)
 }
 
-// Sight is one observation of a watched key: its current revision, or the reason why it cannot be read.
-type Sight struct {
+// Observation is one observation of a watched key: its current revision, or the reason why it cannot be read.
+type Observation struct {
 	Revision wire.Revision // the current revision; Absent if the key has no value
 	Stored   time.Time     // when the revision was written, converted to the local clock
 	Blind    error         // why the key cannot be read; if set, the other fields are zero
 }
 
 // Follow watches one key until ctx is done. It calls notify with the current revision at the start,
-// after each change and after each reconnect, and once with [Sight.Blind] set whenever the key
+// after each change and after each reconnect, and once with [Observation.Blind] set whenever the key
 // becomes unreadable. Intermediate revisions may be skipped. The NATS user only needs permission to
 // read that key.
-func Follow(ctx context.Context, l *link.Link, bucket, key string, notify func(Sight)) {
+func Follow(ctx context.Context, l *link.Link, bucket, key string, notify func(Observation)) {
 	var (
 		order      revisionOrder
-		last       Sight        // the last revision that was passed to notify
+		last       Observation  // the last revision that was passed to notify
 		notified   bool         // last is still valid: there was no error or reconnect since
 		unreadable bool         // the last call of notify reported an error
 		start      reader.Start // describes the current consumer's creation
@@ -83,7 +83,7 @@ func Follow(ctx context.Context, l *link.Link, bucket, key string, notify func(S
 		}
 		// Timestamps are compared too, because a recreated bucket reuses revision numbers.
 		if !notified || rev.Revision != last.Revision.Revision || !rev.Time.Equal(last.Revision.Time) {
-			last, notified, unreadable = Sight{Revision: rev, Stored: stored}, true, false
+			last, notified, unreadable = Observation{Revision: rev, Stored: stored}, true, false
 			notify(last)
 		}
 	}
@@ -120,7 +120,7 @@ func Follow(ctx context.Context, l *link.Link, bucket, key string, notify func(S
 	r.OnError = func(err error) {
 		if !unreadable {
 			notified, unreadable = false, true
-			notify(Sight{Blind: err})
+			notify(Observation{Blind: err})
 		}
 	}
 	r.Loop(ctx)
@@ -130,7 +130,7 @@ func Follow(ctx context.Context, l *link.Link, bucket, key string, notify func(S
 // not older, the result is derived from s.Stored and the difference between their timestamps, which
 // both come from the stream leader. Otherwise the result is fallback, which is less reliable
 // because it also depends on the clock of the consumer's server.
-func (s Sight) estimateStored(rev wire.Revision, fallback time.Time) time.Time {
+func (s Observation) estimateStored(rev wire.Revision, fallback time.Time) time.Time {
 	if s.Revision.Revision == 0 || rev.Time.Before(s.Revision.Time) {
 		return fallback
 	}

@@ -30,10 +30,10 @@ func TestFollow_LooksAgainAfterALossAndTellsNobody(t *testing.T) {
 			return err == nil
 		})
 		ctx, stop := context.WithCancel(t.Context())
-		sights, ended := make(chan Sight, 16), make(chan struct{})
+		sights, ended := make(chan Observation, 16), make(chan struct{})
 		go func() {
 			defer close(ended)
-			Follow(ctx, l, "b", "k", func(s Sight) { sights <- s })
+			Follow(ctx, l, "b", "k", func(s Observation) { sights <- s })
 		}()
 		t.Cleanup(func() { stop(); <-ended })
 		seen := func(revision uint64) {

@@ -29,7 +29,7 @@ const (
 
 // Mirror is an in-memory copy of a KV bucket with parsed values. It is not a JetStream mirror.
 // Reads never wait for the network: while the bucket is unreachable they return the last known
-// contents, and [Mirror.Doubt] reports that these may be stale. Keys are grouped by their first
+// contents, and [Mirror.Stale] reports that these may be stale. Keys are grouped by their first
 // dot-separated token.
 //
 // The mirror reads the bucket in numbered rounds. Each round uses a new consumer, which delivers a
@@ -42,7 +42,7 @@ type Mirror[T any] struct {
 	parse       func([]byte) (T, error)
 	onChange    func(group string)                      // see NewMirror
 	keepDeleted func(group string) bool                 // see NewMirror
-	onInternal  func(r wire.Revision, stored time.Time) // see Mirror.Own
+	onInternal  func(r wire.Revision, stored time.Time) // see Mirror.OnInternalKey
 
 	groups sync.Map // group name to []Item[T], sorted by key; stored slices are immutable
 
@@ -75,10 +75,10 @@ type Item[T any] struct {
 // Leader provides the latest known state of a bucket's stream, according to the stream's leader.
 // The implementation, normally a kv.Bucket, polls the leader in the background; Told must not
 // block.
-type Leader interface{ Told() Told }
+type Leader interface{ Told() StreamState }
 
-// Told is the latest known state of a bucket's stream; see [Leader].
-type Told struct {
+// StreamState is the latest known state of a bucket's stream; see [Leader].
+type StreamState struct {
 	server.Tip        // the end of the stream at the last successful poll
 	Past       uint64 // incremented whenever the bucket is recreated or loses its newest revisions
 	Err        error  // why the bucket is unusable; nil if it is usable
@@ -93,10 +93,10 @@ func NewMirror[T any](l *link.Link, bucket, filter string, leader Leader, parse 
 	return &Mirror[T]{link: l, bucket: bucket, filter: filter, leader: leader, parse: parse, onChange: onChange, keepDeleted: keepDeleted}
 }
 
-// Own sets a callback for internal keys: keys with a token that is not a valid name (see
+// OnInternalKey sets a callback for internal keys: keys with a token that is not a valid name (see
 // [wire.ValidName]). The mirror does not store such keys. The callback receives each revision and
 // the local time at which it was written, and must not block. Call Own before Run.
-func (m *Mirror[T]) Own(onInternal func(r wire.Revision, stored time.Time)) {
+func (m *Mirror[T]) OnInternalKey(onInternal func(r wire.Revision, stored time.Time)) {
 	m.onInternal = onInternal
 }
 

@@ -7,7 +7,7 @@ import (
 	"muster/runtime/server"
 )
 
-// staleness is a cached result of [Mirror.Doubt], the check of whether a Mirror (an in-memory copy
+// staleness is a cached result of [Mirror.Stale], the check of whether a Mirror (an in-memory copy
 // of a KV bucket) may be out of date.
 type staleness struct {
 	checkedAt time.Time
@@ -20,10 +20,10 @@ type staleness struct {
 // on the connection needs.
 const stalenessCacheTTL = time.Millisecond
 
-// Doubt is the mirror's staleness check. It returns nil if the mirror counts as up to date (see
+// Stale is the mirror's staleness check. It returns nil if the mirror counts as up to date (see
 // checkStale), and otherwise the reason why it may be stale. since is when the mirror was last
 // known to be up to date, or zero if the bucket was never read completely.
-func (m *Mirror[T]) Doubt(now time.Time) (since time.Time, err error) {
+func (m *Mirror[T]) Stale(now time.Time) (since time.Time, err error) {
 	if cached := m.cached.Load(); cached != nil && now.Sub(cached.checkedAt).Abs() < stalenessCacheTTL {
 		return cached.since, cached.err
 	}

@@ -120,7 +120,7 @@ func TestRevisionsInOrder(t *testing.T) {
 func TestMirror_OwnKeysCountOnceARoundIsWhole(t *testing.T) {
 	var heard []uint64
 	m := &Mirror[string]{bucket: wire.BucketBackends}
-	m.Own(func(r wire.Revision, _ time.Time) { heard = append(heard, r.Revision) })
+	m.OnInternalKey(func(r wire.Revision, _ time.Time) { heard = append(heard, r.Revision) })
 	take := func(revision uint64, live bool) {
 		m.apply(wire.Revision{Key: wire.KeyOpen, Revision: revision}, 1, second(1), live)
 	}

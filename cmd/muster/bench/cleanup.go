@@ -47,7 +47,7 @@ func (b *benchmark) cleanUp(ctx context.Context) error {
 	for _, hive := range hives {
 		if err := errors.Join(
 			declarations.Purge(ctx, jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketWanted, hive))),
-			declarations.Purge(ctx, jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketWanted, wire.MemoKey("set", []string{hive}, ">")))),
+			declarations.Purge(ctx, jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketWanted, wire.IdempotencyKey("set", []string{hive}, ">")))),
 		); err != nil {
 			return fmt.Errorf("remove the benchmark's hives: %w", err)
 		}

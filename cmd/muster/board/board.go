@@ -1,5 +1,5 @@
 // Package board serves the board, a read-only web dashboard that shows the fleet's status summary,
-// a [glance.Picture], and has a page for each hive, app, rollout, rack and service. Start with
+// a [glance.Summary], and has a page for each hive, app, rollout, rack and service. Start with
 // [ListenWithPages].
 //
 // Pages are rendered on the server and work without JavaScript. With JavaScript a page receives
@@ -51,22 +51,22 @@ type Board struct {
 	pageRequests chan struct{} // semaphore; see maxPageRequests
 
 	mu     sync.Mutex // serializes poll and guards cached
-	poll   func() glance.Picture
-	cached glance.Picture
+	poll   func() glance.Summary
+	cached glance.Summary
 }
 
 // ListenWithPages binds addr and serves the whole board until Close, with data from poller.
-func ListenWithPages(addr string, poller *glance.Eye) (*Board, error) {
-	return listen(addr, poller.Look, poller)
+func ListenWithPages(addr string, poller *glance.Poller) (*Board, error) {
+	return listen(addr, poller.Poll, poller)
 }
 
 // Listen is like [ListenWithPages], but serves only the overview. poll must return the current
 // status summary. It is never called concurrently.
-func Listen(addr string, poll func(context.Context) glance.Picture) (*Board, error) {
+func Listen(addr string, poll func(context.Context) glance.Summary) (*Board, error) {
 	return listen(addr, poll, nil)
 }
 
-func listen(addr string, poll func(context.Context) glance.Picture, src pages.Source) (*Board, error) {
+func listen(addr string, poll func(context.Context) glance.Summary, src pages.Source) (*Board, error) {
 	l, err := network.Listen(addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen for the board: %w", err)
@@ -74,7 +74,7 @@ func listen(addr string, poll func(context.Context) glance.Picture, src pages.So
 	ctx, stop := context.WithCancel(context.Background())
 	b := &Board{
 		URL: "http://" + l.Addr().String(), stop: stop, viewers: make(chan struct{}, maxViewers),
-		poll: func() glance.Picture { return poll(ctx) },
+		poll: func() glance.Summary { return poll(ctx) },
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", b.serveOverview)
@@ -94,11 +94,11 @@ func listen(addr string, poll func(context.Context) glance.Picture, src pages.So
 		}),
 	}
 	go b.server.Serve(l) //nolint:errcheck // returns http.ErrServerClosed after Close; other errors cannot be handled here
-	// Keep the cache warm without viewers. The first poll comes after glance.Every, the short
+	// Keep the cache warm without viewers. The first poll comes after glance.PollInterval, the short
 	// interval at which viewers are updated. The loop skips a poll if the cached summary is less
 	// than half an idlePollInterval old.
 	go func() {
-		for wait := glance.Every; ctxtime.Sleep(ctx, wait); wait = idlePollInterval {
+		for wait := glance.PollInterval; ctxtime.Sleep(ctx, wait); wait = idlePollInterval {
 			b.summary(idlePollInterval / 2)
 		}
 	}()
@@ -112,7 +112,7 @@ func (b *Board) Close() error {
 }
 
 // summary returns the cached status summary, after refreshing it if it is maxAge old or older.
-func (b *Board) summary(maxAge time.Duration) glance.Picture {
+func (b *Board) summary(maxAge time.Duration) glance.Summary {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if time.Since(b.cached.At) >= maxAge {

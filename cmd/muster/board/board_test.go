@@ -15,10 +15,10 @@ import (
 )
 
 // summaryWithText returns a summary with one count and one finding, all of whose strings are text.
-func summaryWithText(text string) glance.Picture {
-	return glance.Picture{At: time.Now(), Grade: spec.Wrong, Sections: []glance.Section{{
-		Title: "hives", Grade: spec.Wrong, AsOf: time.Now(), Counts: []spec.Count{{State: text, N: 1, Grade: spec.Wrong}},
-		Findings: []spec.Finding{{Name: text, State: text, Grade: spec.Wrong, Detail: text, More: text}},
+func summaryWithText(text string) glance.Summary {
+	return glance.Summary{At: time.Now(), Grade: spec.Faulty, Sections: []glance.Section{{
+		Title: "hives", Grade: spec.Faulty, AsOf: time.Now(), Counts: []spec.Count{{State: text, N: 1, Grade: spec.Faulty}},
+		Findings: []spec.Finding{{Name: text, State: text, Grade: spec.Faulty, Detail: text, More: text}},
 	}}}
 }
 
@@ -40,7 +40,7 @@ func TestContent_ShowsOffAsOutOfSync(t *testing.T) {
 	p := summaryWithText("h1")
 	p.Sections[0].Counts[0].State, p.Sections[0].Findings[0].State = "off", "off"
 	var out strings.Builder
-	if err := writeOverviewEvents(&out, frame{}, glance.Picture{}, p); err != nil {
+	if err := writeOverviewEvents(&out, frame{}, glance.Summary{}, p); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"hives: <b>1 out of sync</b>", "<b>1</b> out of sync", "<mark>out of sync</mark>"} {
@@ -57,7 +57,7 @@ func TestViewers_ShareLooksUpToALimit(t *testing.T) {
 			DisableKeepAlives: true,
 			DialContext:       network.Dial,
 		}}
-		b, err := Listen("127.0.0.1:0", func(context.Context) glance.Picture { polls.Add(1); return summaryWithText("off") })
+		b, err := Listen("127.0.0.1:0", func(context.Context) glance.Summary { polls.Add(1); return summaryWithText("off") })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -73,7 +73,7 @@ func TestViewers_ShareLooksUpToALimit(t *testing.T) {
 			}
 		}
 		const periods = 3
-		time.Sleep(periods*glance.Every + time.Millisecond)
+		time.Sleep(periods*glance.PollInterval + time.Millisecond)
 		if n := polls.Load(); n != 1+periods {
 			t.Errorf("%d polls in %d periods, want one at the start and one per period", n, periods)
 		}

@@ -17,7 +17,7 @@ import (
 )
 
 // stream serves the server-sent events that keep one browser's page up to date. It calls update once
-// per glance.Every, which writes the events for the latest data and returns when that was loaded.
+// per glance.PollInterval, which writes the events for the latest data and returns when that was loaded.
 // stream returns when the browser disconnects or a write fails or times out.
 func (b *Board) stream(w http.ResponseWriter, r *http.Request, update func(io.Writer) (time.Time, error)) {
 	select {
@@ -40,7 +40,7 @@ func (b *Board) stream(w http.ResponseWriter, r *http.Request, update func(io.Wr
 	}
 	for r.Method != http.MethodHead && controller.SetWriteDeadline(time.Now().Add(writeTimeout)) == nil {
 		loadedAt, err := update(out)
-		if err != nil || flush() != nil || !ctxtime.Sleep(r.Context(), glance.Every-time.Since(loadedAt)) {
+		if err != nil || flush() != nil || !ctxtime.Sleep(r.Context(), glance.PollInterval-time.Since(loadedAt)) {
 			return
 		}
 	}

@@ -26,7 +26,7 @@ type fixture struct {
 	mu               sync.Mutex
 	replies          map[string]any // a reply or an error, by subject without "muster."
 	requests         []string       // each is a subject and its body
-	outage           *glance.Blind
+	outage           *glance.Staleness
 	delay            time.Duration
 	active, mostBusy int // requests in flight, now and at most
 }
@@ -36,7 +36,7 @@ func withBoard(t *testing.T, text string, test func(*testing.T, *fixture)) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := &fixture{t: t, replies: repliesWithText(text)}
 		var err error
-		if f.board, err = listen("127.0.0.1:0", func(context.Context) glance.Picture { return summaryWithText(text) }, f); err != nil {
+		if f.board, err = listen("127.0.0.1:0", func(context.Context) glance.Summary { return summaryWithText(text) }, f); err != nil {
 			t.Fatal(err)
 		}
 		defer f.board.Close()
@@ -111,7 +111,7 @@ func (f *fixture) Call(ctx context.Context, function, op string, body, reply any
 	return json.Unmarshal(data, reply)
 }
 
-func (f *fixture) Outage(context.Context) (outage *glance.Blind) {
+func (f *fixture) Outage(context.Context) (outage *glance.Staleness) {
 	f.change(func() {
 		if f.outage != nil {
 			outage = new(*f.outage)
@@ -130,7 +130,7 @@ func (f *fixture) change(do func()) {
 // reply prepares a reply, and waits until the board's cached pages have expired.
 func (f *fixture) reply(subject string, reply any) {
 	f.change(func() { f.replies[subject] = reply })
-	time.Sleep(glance.Every)
+	time.Sleep(glance.PollInterval)
 }
 
 // takeRequests returns the requests since its last call.

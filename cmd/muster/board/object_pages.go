@@ -64,13 +64,13 @@ func (b *Board) serveObjectPage(w http.ResponseWriter, r *http.Request, kind pag
 		defer func() { <-b.pageRequests }()
 	default:
 		why := fmt.Sprintf("this board has reached its limit of %d concurrent requests", maxPageRequests)
-		view.Page = &pages.Page{Failure: &glance.Blind{Since: view.Now, Why: why}}
+		view.Page = &pages.Page{Failure: &glance.Staleness{Since: view.Now, Why: why}}
 		render(w, http.StatusServiceUnavailable, "object", view)
 		return
 	}
 	entry := b.pages.Open(route)
 	defer entry.Close()
-	view.Page, view.Now = entry.Page(glance.Every/4), time.Now()
+	view.Page, view.Now = entry.Page(glance.PollInterval/4), time.Now()
 	status := http.StatusOK
 	if view.NotFound {
 		status = http.StatusNotFound
@@ -96,7 +96,7 @@ func (b *Board) serveObjectEvents(w http.ResponseWriter, r *http.Request, kind p
 	defer entry.Close()
 	b.stream(w, r, func(out io.Writer) (time.Time, error) {
 		previous := view.Page
-		view.Page, view.Now = entry.Page(glance.Every), time.Now()
+		view.Page, view.Now = entry.Page(glance.PollInterval), time.Now()
 		if previous == nil || !view.Same(previous) {
 			if err := writeContent(out, "object-content", view); err != nil {
 				return view.At, err

@@ -108,7 +108,7 @@ func TestPages_OutageKeepsTheLastKnownState(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		since := "Status unknown since " + glance.Clock(time.Now())
-		f.change(func() { f.outage = &glance.Blind{Since: time.Now(), Why: "NATS is unreachable"} })
+		f.change(func() { f.outage = &glance.Staleness{Since: time.Now(), Why: "NATS is unreachable"} })
 		for range 2 {
 			time.Sleep(10 * time.Second)
 			for _, path := range objectPaths {
@@ -117,7 +117,7 @@ func TestPages_OutageKeepsTheLastKnownState(t *testing.T) {
 		}
 		f.expect("/hives?name=other", http.StatusServiceUnavailable, since, "No earlier state is known", "!found")
 		f.change(func() { f.outage = nil })
-		time.Sleep(glance.Every)
+		time.Sleep(glance.PollInterval)
 		f.expect("/hives/h1", http.StatusOK, "!Status unknown", `class="wrong"`)
 	})
 }
@@ -210,7 +210,7 @@ func TestPages_ViewersShareRequests(t *testing.T) {
 		}
 		f.expect("/events/hives", http.StatusServiceUnavailable, "limit")
 		const periods = 3
-		time.Sleep(periods*glance.Every + time.Millisecond)
+		time.Sleep(periods*glance.PollInterval + time.Millisecond)
 		if n := len(f.takeRequests()); n != 1+periods {
 			t.Errorf("%d requests in %d periods, want one at the start and one per period", n, periods)
 		}

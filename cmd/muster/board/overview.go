@@ -21,7 +21,7 @@ const visibleFindings = 6
 // overview is the data of the template "overview".
 type overview struct {
 	frame
-	glance.Picture
+	glance.Summary
 }
 
 // findingRows is the data of the template "rows": a section and a subset of its findings.
@@ -44,7 +44,7 @@ func (o overview) Rest(s glance.Section) findingRows {
 }
 
 // Unnamed returns the number of objects that are worth reporting, but that no row of s names.
-func (o overview) Unnamed(s glance.Section) int { return s.Left(glance.Named(o.Rows(s))) }
+func (o overview) Unnamed(s glance.Section) int { return s.Omitted(glance.Named(o.Rows(s))) }
 
 func (o overview) rows(s glance.Section, rows []glance.Row) findingRows {
 	return findingRows{s, rows, slices.Contains(o.Kinds, pages.Kind(s.Title))}
@@ -54,26 +54,26 @@ func (o overview) rows(s glance.Section, rows []glance.Row) findingRows {
 func (f findingRows) Links(name string) bool { return f.hasPages && wire.ValidName(name) }
 
 // serveOverview serves the whole page, from a summary that is at most a quarter of the poll interval
-// (glance.Every) old.
+// (glance.PollInterval) old.
 func (b *Board) serveOverview(w http.ResponseWriter, _ *http.Request) {
-	summary := b.summary(glance.Every / 4)
+	summary := b.summary(glance.PollInterval / 4)
 	f := b.newFrame("./", "")
 	f.Events = "events"
 	render(w, http.StatusOK, "overview", overview{f, summary})
 }
 
 func (b *Board) serveOverviewEvents(w http.ResponseWriter, r *http.Request) {
-	var sent glance.Picture
+	var sent glance.Summary
 	b.stream(w, r, func(out io.Writer) (time.Time, error) {
 		previous := sent
-		sent = b.summary(glance.Every)
+		sent = b.summary(glance.PollInterval)
 		return sent.At, writeOverviewEvents(out, b.newFrame("./", ""), previous, sent)
 	})
 }
 
 // writeOverviewEvents writes the events that update the overview from the summary previous to
 // current. It sends new content only if more than the timestamps changed.
-func writeOverviewEvents(out io.Writer, f frame, previous, current glance.Picture) error {
+func writeOverviewEvents(out io.Writer, f frame, previous, current glance.Summary) error {
 	if !current.Same(previous) {
 		if err := writeContent(out, "overview-content", overview{f, current}); err != nil {
 			return err

@@ -26,7 +26,7 @@ func (s *survey) deadTriggers() (sum spec.Summary, err error) {
 		// List only the oldest message, but count all of them. Grade Wrong marks a fault, and More
 		// is the command that shows details.
 		sum.Add(spec.Finding{
-			Name: fmt.Sprint("#", state.FirstSeq), State: "failed", Grade: spec.Wrong, Since: state.FirstTime,
+			Name: fmt.Sprint("#", state.FirstSeq), State: "failed", Grade: spec.Faulty, Since: state.FirstTime,
 			Detail: "it failed permanently and is waiting to be replayed", More: deadListCommand,
 		})
 		sum.Counts[0].N = int(state.Msgs) // Add created this count with N = 1

@@ -26,22 +26,22 @@ func (s *survey) disks() (sum spec.Summary) {
 	}
 	slices.SortFunc(disks, func(a, b health.Disk) int { return cmp.Compare(a.Node, b.Node) })
 	for _, d := range disks {
-		f := spec.Finding{Name: d.Node, State: "disk with room", Grade: spec.Well, More: fmt.Sprintf("df -h %q # on %s", d.Path, d.Node)}
+		f := spec.Finding{Name: d.Node, State: "disk with room", Grade: spec.Healthy, More: fmt.Sprintf("df -h %q # on %s", d.Path, d.Node)}
 		switch {
 		case d.Failure != "":
-			f.State, f.Grade, f.Detail = stateDiskFailed, spec.Wrong, d.Problem()
+			f.State, f.Grade, f.Detail = stateDiskFailed, spec.Faulty, d.Problem()
 		case d.NearlyFull():
-			f.State, f.Grade = "disk nearly full", spec.Wrong
+			f.State, f.Grade = "disk nearly full", spec.Faulty
 			f.Detail = d.Room() + ", and a node with a full disk stores nothing; free or enlarge the disk, and delete nothing in the store"
 		case d.Size == 0:
-			f.State, f.Grade, f.Detail = stateUnchecked, spec.UnderWay, d.Room()
+			f.State, f.Grade, f.Detail = stateUnchecked, spec.InProgress, d.Room()
 		}
 		sum.Add(f)
 	}
 	for _, server := range health.Assess(s.streams()).Servers {
 		if server.State != health.Missing && s.diskOf(server.Name) == nil {
 			sum.Add(spec.Finding{
-				Name: server.Name, State: stateUnchecked, Grade: spec.UnderWay, More: replicaListCommand,
+				Name: server.Name, State: stateUnchecked, Grade: spec.InProgress, More: replicaListCommand,
 				Detail: "it does not report its disk; if it runs an older release, upgrade it",
 			})
 		}
@@ -61,7 +61,7 @@ func (s *survey) diskOf(server string) *health.Disk {
 
 // diskHeadline returns the summary's headline if a disk has failed, which would explain the
 // problems in the other sections. Otherwise it returns "".
-func (p Picture) diskHeadline() string {
+func (p Summary) diskHeadline() string {
 	var nodes []string
 	for _, s := range p.Sections {
 		for _, f := range s.Findings {

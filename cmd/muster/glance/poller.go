@@ -18,8 +18,8 @@ import (
 	"muster/wire"
 )
 
-// Every is the poll interval of `muster status --watch` and of the board (the web dashboard).
-const Every = 2 * time.Second
+// PollInterval is the poll interval of `muster status --watch` and of the board (the web dashboard).
+const PollInterval = 2 * time.Second
 
 const (
 	requestTimeout = 2 * time.Second // per attempt; a retry may reach a different replica
@@ -33,15 +33,15 @@ var errNotPermitted = errors.New("permission denied for this NATS user; use the 
 // errNotServed reports that an optional function has no replica that this user can reach.
 var errNotServed = errors.New("no replica responds")
 
-// Eye is the status poller. It queries Muster's functions (its NATS services) and their replicas
+// Poller is the status poller. It queries Muster's functions (its NATS services) and their replicas
 // (the processes that serve them) over a dedicated NATS connection. The status has a section for
 // each kind of object, such as NATS servers. Eye retains the last result of each section, to show
-// while that section cannot be refreshed. [Eye.Look] must not be called concurrently.
-type Eye struct {
+// while that section cannot be refreshed. [Poller.Poll] must not be called concurrently.
+type Poller struct {
 	nc          *nats.Conn
 	summarizers []func(context.Context) (spec.Summary, error)
-	sections    []Section // the last result of each summarizer, at the same index
-	outage      *Blind    // since when and why NATS was unreachable in the last poll; nil if it was reachable
+	sections    []Section  // the last result of each summarizer, at the same index
+	outage      *Staleness // since when and why NATS was unreachable in the last poll; nil if it was reachable
 
 	functionNames []string
 	optional      map[string]bool // the functions, and the titles of their sections, that Muster can do without
@@ -69,11 +69,11 @@ var deniedSubjectPattern = regexp.MustCompile(`Publish to "([^"]+)"`)
 // the built-in sections, and one section for each of fns that defines one in its Glance field. If
 // retryConnect is true, Open succeeds even if NATS is unreachable and keeps trying in the
 // background. An established connection always reconnects.
-func Open(dial func(...nats.Option) (*nats.Conn, error), name string, fns []spec.Function, retryConnect bool) (*Eye, error) {
-	e := &Eye{optional: map[string]bool{}}
+func Open(dial func(...nats.Option) (*nats.Conn, error), name string, fns []spec.Function, retryConnect bool) (*Poller, error) {
+	e := &Poller{optional: map[string]bool{}}
 	var err error
-	e.nc, err = dial(nats.Name(name), nats.RetryOnFailedConnect(retryConnect), nats.MaxReconnects(-1), nats.ReconnectWait(Every/4),
-		nats.IgnoreAuthErrorAbort(), nats.ReconnectBufSize(-1), nats.PingInterval(2*Every), nats.ErrorHandler(e.onAsyncError),
+	e.nc, err = dial(nats.Name(name), nats.RetryOnFailedConnect(retryConnect), nats.MaxReconnects(-1), nats.ReconnectWait(PollInterval/4),
+		nats.IgnoreAuthErrorAbort(), nats.ReconnectBufSize(-1), nats.PingInterval(2*PollInterval), nats.ErrorHandler(e.onAsyncError),
 		nats.DisconnectErrHandler(func(*nats.Conn, error) { e.disconnectedAt.Store(new(time.Now())) }))
 	if err != nil {
 		return nil, err
@@ -104,21 +104,21 @@ func Open(dial func(...nats.Option) (*nats.Conn, error), name string, fns []spec
 }
 
 // addSection registers a section. listCommand is the shell command that lists all of its items.
-func (e *Eye) addSection(title, listCommand string, summarize func(context.Context) (spec.Summary, error)) {
+func (e *Poller) addSection(title, listCommand string, summarize func(context.Context) (spec.Summary, error)) {
 	e.sections, e.summarizers = append(e.sections, Section{Title: title, More: listCommand}), append(e.summarizers, summarize)
 }
 
 // addSurveySection registers a section that is computed from the survey.
-func (e *Eye) addSurveySection(title, listCommand string, summarize func(*survey) (spec.Summary, error)) {
+func (e *Poller) addSurveySection(title, listCommand string, summarize func(*survey) (spec.Summary, error)) {
 	e.addSection(title, listCommand, func(context.Context) (spec.Summary, error) { return summarize(e.awaitSurvey()) })
 }
 
 // Close closes the NATS connection.
-func (e *Eye) Close() { e.nc.Close() }
+func (e *Poller) Close() { e.nc.Close() }
 
-// Look polls all sections concurrently and returns the status summary. A section that cannot be
+// Poll polls all sections concurrently and returns the status summary. A section that cannot be
 // refreshed keeps its previous contents and is marked with the reason ([Section.Blind]).
-func (e *Eye) Look(ctx context.Context) Picture {
+func (e *Poller) Poll(ctx context.Context) Summary {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	start := time.Now()
@@ -161,7 +161,7 @@ func (e *Eye) Look(ctx context.Context) Picture {
 		case errors.Is(errs[i], errNotServed) && len(s.Counts) == 0: // the section of replicas mentions it
 			e.sections[i] = s.withSummary(spec.Summary{}, finishedAt[i])
 		case errs[i] != nil:
-			e.sections[i] = s.withFailure(Blind{start, errs[i].Error()})
+			e.sections[i] = s.withFailure(Staleness{start, errs[i].Error()})
 		default:
 			e.sections[i] = s.withSummary(summaries[i], finishedAt[i])
 		}
@@ -175,13 +175,13 @@ func (e *Eye) Look(ctx context.Context) Picture {
 // checkConnection pings the NATS server and returns nil if it responds. Otherwise it returns the
 // reason and the start of the outage. The start is taken from the previous poll if that failed too,
 // or else from the last disconnect, or else it is the argument now.
-func (e *Eye) checkConnection(ctx context.Context, now time.Time) *Blind {
+func (e *Poller) checkConnection(ctx context.Context, now time.Time) *Staleness {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if e.nc.IsConnected() && e.nc.FlushWithContext(ctx) == nil {
 		return nil
 	}
-	b := &Blind{now, "NATS is unreachable"}
+	b := &Staleness{now, "NATS is unreachable"}
 	if errors.Is(e.nc.LastError(), nats.ErrAuthorization) {
 		b.Why = "NATS rejected this user's credentials"
 	}
@@ -197,7 +197,7 @@ func (e *Eye) checkConnection(ctx context.Context, now time.Time) *Blind {
 // maxAttempts attempts. It retries if there is no reply (wire.ErrSilent), or if the reply is the
 // error DeadlineExceeded or Busy. It counts a success that follows a timeout in
 // e.recoveredTimeouts.
-func (e *Eye) opCaller(function string) spec.AskOp {
+func (e *Poller) opCaller(function string) spec.AskOp {
 	return func(ctx context.Context, op string, body, reply any, ids ...string) (err error) {
 		subject := wire.Subject(function, op, ids...)
 		timedOut := false
@@ -224,7 +224,7 @@ func (e *Eye) opCaller(function string) spec.AskOp {
 
 // attempt calls send, which must make a request on subject, with a timeout of requestTimeout. If
 // the server denies the request, attempt cancels send and returns errNotPermitted.
-func (e *Eye) attempt(ctx context.Context, subject string, send func(context.Context) error) error {
+func (e *Poller) attempt(ctx context.Context, subject string, send func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	ctx, cancelWithCause := context.WithCancelCause(ctx)
@@ -240,7 +240,7 @@ func (e *Eye) attempt(ctx context.Context, subject string, send func(context.Con
 
 // onAsyncError is the connection's error handler. It cancels the requests in flight that a
 // permission violation affects.
-func (e *Eye) onAsyncError(_ *nats.Conn, _ *nats.Subscription, err error) {
+func (e *Poller) onAsyncError(_ *nats.Conn, _ *nats.Subscription, err error) {
 	if !errors.Is(err, nats.ErrPermissionViolation) {
 		return
 	}

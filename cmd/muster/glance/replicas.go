@@ -32,7 +32,7 @@ const pingQuietPeriod = 120 * time.Millisecond
 // details.
 type functionReplicas struct {
 	function string
-	optional bool            // see [spec.Glance.Optional]
+	optional bool            // see [spec.StatusSection.Optional]
 	denied   bool            // the NATS user may not ping the function, so it may have replicas
 	versions map[string]int  // number of replicas by version
 	older    map[string]int  // number of replicas of older releases, by release name
@@ -57,7 +57,7 @@ var optionalFunctions = map[string]struct{ bucket, effect string }{
 // succeeded. That is the only evidence of a frozen replica, which does not reply to pings but still
 // receives its share of requests.
 var unresponsiveFinding = spec.Finding{
-	Name: "some replica", State: "unresponsive", Grade: spec.Wrong, More: replicaListCommand,
+	Name: "some replica", State: "unresponsive", Grade: spec.Faulty, More: replicaListCommand,
 	Detail: "requests timed out and succeeded on a retry: a replica is frozen, overloaded or cut off",
 }
 
@@ -71,10 +71,10 @@ func (s *survey) replicas() (spec.Summary, error) {
 	}
 	sum := summarizeVersions(s.functions, inUse...)
 	for _, r := range s.reports {
-		f := spec.Finding{Name: cmp.Or(r.Host, r.id), Grade: spec.Wrong, More: replicaListCommand}
+		f := spec.Finding{Name: cmp.Or(r.Host, r.id), Grade: spec.Faulty, More: replicaListCommand}
 		switch {
 		case errors.Is(r.err, errReportUnsupported): // the NATS user is older than health reports and may not request them
-			f.Name, f.State, f.Grade, f.Detail = "readiness", stateUnchecked, spec.UnderWay, r.err.Error()
+			f.Name, f.State, f.Grade, f.Detail = "readiness", stateUnchecked, spec.InProgress, r.err.Error()
 		case r.err != nil:
 			f.State, f.Detail = unresponsiveFinding.State, "it responds to pings but sent no health report"
 		case r.Disk != nil && r.Disk.Failure != "": // the cause of its other failing checks
@@ -95,7 +95,7 @@ func (s *survey) replicas() (spec.Summary, error) {
 
 // ping pings all replicas of replicas.function on the connection of the status poller e, and
 // records their replies in the maps of replicas. It is not an error if none replies.
-func (e *Eye) ping(ctx context.Context, replicas functionReplicas) error {
+func (e *Poller) ping(ctx context.Context, replicas functionReplicas) error {
 	sub, err := e.nc.SubscribeSync(e.nc.NewInbox())
 	if err == nil {
 		defer sub.Unsubscribe() //nolint:errcheck // fails only if the connection, and so the subscription, is closed
@@ -146,32 +146,32 @@ func summarizeVersions(all []functionReplicas, inUse ...string) (s spec.Summary)
 		switch command := "nats micro ls " + wire.Service(fn.function); {
 		case fn.denied:
 			s.Findings = append(s.Findings, spec.Finding{
-				Name: fn.function, State: stateUnchecked, Grade: spec.UnderWay, More: command,
+				Name: fn.function, State: stateUnchecked, Grade: spec.InProgress, More: command,
 				Detail: "this NATS user may not ping it: upgrade muster server, or run muster perms again and reload the servers",
 			})
 		case len(versions) == 0:
-			f := spec.Finding{Name: fn.function, State: "not served", Grade: spec.Wrong, More: command, Detail: "no replica responds"}
+			f := spec.Finding{Name: fn.function, State: "not served", Grade: spec.Faulty, More: command, Detail: "no replica responds"}
 			if fn.optional {
 				f.Detail += ", so " + optional.effect
 			}
 			if f.Detail += "; start one: muster serve " + fn.function; !fn.optional || slices.Contains(inUse, optional.bucket) {
 				s.Add(f) // unlike a plain append, Add also counts the finding
 			} else {
-				f.State, f.Grade = stateUnchecked, spec.UnderWay
+				f.State, f.Grade = stateUnchecked, spec.InProgress
 				s.Findings = append(s.Findings, f)
 			}
 		case len(fn.older) > 0:
 			s.Findings = append(s.Findings, spec.Finding{
-				Name: fn.function, State: stateOutdated, Grade: spec.UnderWay, More: command, Detail: release.Warning(fn.older),
+				Name: fn.function, State: stateOutdated, Grade: spec.InProgress, More: command, Detail: release.Warning(fn.older),
 			})
 		case len(versions) > 1:
 			s.Findings = append(s.Findings, spec.Finding{
-				Name: fn.function, State: "mixed", Grade: spec.UnderWay, More: command, Detail: fmt.Sprintf("%d different versions are running", len(versions)),
+				Name: fn.function, State: "mixed", Grade: spec.InProgress, More: command, Detail: fmt.Sprintf("%d different versions are running", len(versions)),
 			})
 		}
 	}
 	for _, k := range groups {
-		s.Counts = append(s.Counts, spec.Count{N: k.n, Grade: spec.Well, State: fmt.Sprintf("of %s (%s)", k.version, strings.Join(functions[k], ", "))})
+		s.Counts = append(s.Counts, spec.Count{N: k.n, Grade: spec.Healthy, State: fmt.Sprintf("of %s (%s)", k.version, strings.Join(functions[k], ", "))})
 	}
 	return s
 }

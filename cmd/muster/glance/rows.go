@@ -27,7 +27,7 @@ type Row struct {
 }
 
 // Rows returns the findings of s, which must be a section of p, for display.
-func (p Picture) Rows(s Section) (rows []Row) {
+func (p Summary) Rows(s Section) (rows []Row) {
 	for _, f := range s.Findings {
 		f.Detail = p.withoutAppErrors(f)
 		i := slices.IndexFunc(rows, func(r Row) bool {
@@ -45,7 +45,7 @@ func (p Picture) Rows(s Section) (rows []Row) {
 	return rows
 }
 
-// Named returns the number of objects that rows name, for [Section.Left].
+// Named returns the number of objects that rows name, for [Section.Omitted].
 func Named(rows []Row) (n int) {
 	for _, r := range rows {
 		n += len(r.Names)
@@ -55,7 +55,7 @@ func Named(rows []Row) (n int) {
 
 // withoutAppErrors returns the detail of f, with a reference in place of each agent's error that the
 // finding of its app already quotes.
-func (p Picture) withoutAppErrors(f spec.Finding) string {
+func (p Summary) withoutAppErrors(f spec.Finding) string {
 	i := slices.IndexFunc(p.Sections, func(s Section) bool { return s.Title == appsTitle && s.Blind == nil })
 	if f.Parts == nil || i < 0 {
 		return f.Detail

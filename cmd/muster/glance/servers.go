@@ -45,16 +45,16 @@ func (s *survey) servers() (sum spec.Summary, err error) {
 			sum.Findings = append(sum.Findings, spec.Finding{Name: nameOrCount(names), State: state, Grade: grade, Detail: detail, More: streamReportCommand})
 		}
 	}
-	addStreamFinding(c.NoQuorum, stateNoQuorum, spec.Wrong, "writes fail until a majority of the servers is available again")
+	addStreamFinding(c.NoQuorum, stateNoQuorum, spec.Faulty, "writes fail until a majority of the servers is available again")
 	upState := "up"
 	if len(c.NoQuorum) == 0 {
 		upState += " (" + describeTolerance(c) + ")"
 	}
 	for _, server := range c.Servers {
-		f := spec.Finding{Name: server.Name, State: string(server.State), Grade: spec.Wrong, More: streamReportCommand}
+		f := spec.Finding{Name: server.Name, State: string(server.State), Grade: spec.Faulty, More: streamReportCommand}
 		switch server.State {
 		case health.Up:
-			f.State, f.Grade = upState, spec.Well
+			f.State, f.Grade = upState, spec.Healthy
 		case health.Lagging:
 			f.Detail = "its copy of " + server.Behind + " is behind"
 		case health.Missing:
@@ -66,16 +66,16 @@ func (s *survey) servers() (sum spec.Summary, err error) {
 		sum.Add(f)
 	}
 	for _, name := range c.Crowded {
-		addStreamFinding([]string{name}, "consumer limit", spec.Wrong, "it will refuse further watches, such as those of hives; raise the limit: nats stream edit "+name+" --max-consumers 1000000")
+		addStreamFinding([]string{name}, "consumer limit", spec.Faulty, "it will refuse further watches, such as those of hives; raise the limit: nats stream edit "+name+" --max-consumers 1000000")
 	}
 	if c.SlowVersion != "" {
-		addStreamFinding([]string{"nats-server " + c.SlowVersion}, "slow", spec.UnderWay, "a cluster stores changes several times faster from "+health.FastRelease+" on; upgrade the servers, one at a time")
+		addStreamFinding([]string{"nats-server " + c.SlowVersion}, "slow", spec.InProgress, "a cluster stores changes several times faster from "+health.FastRelease+" on; upgrade the servers, one at a time")
 	}
-	addStreamFinding(c.Unavailable, stateUnavailable, spec.Wrong, "no leader responds: JetStream is disabled, is electing a leader, or has lost its quorum")
-	addStreamFinding(c.Unreplicated, "one copy", spec.UnderWay, "not replicated; use nats stream edit --replicas 3, and muster serve --replicas 3")
+	addStreamFinding(c.Unavailable, stateUnavailable, spec.Faulty, "no leader responds: JetStream is disabled, is electing a leader, or has lost its quorum")
+	addStreamFinding(c.Unreplicated, "one copy", spec.InProgress, "not replicated; use nats stream edit --replicas 3, and muster serve --replicas 3")
 	// the replicas send no health reports until the operator finishes an upgrade
 	if s.pendingUpgrade() != "" && streams[0].Clustered {
-		addStreamFinding([]string{"other streams"}, stateUnchecked, spec.UnderWay, "without health reports from replicas, only the copies of "+wire.StreamDead+" are checked")
+		addStreamFinding([]string{"other streams"}, stateUnchecked, spec.InProgress, "without health reports from replicas, only the copies of "+wire.StreamDead+" are checked")
 	}
 	return sum, nil
 }

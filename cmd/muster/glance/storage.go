@@ -23,12 +23,12 @@ const storageTitle = "storage"
 // field is a command that shows details.
 func (s *survey) storage() (sum spec.Summary, err error) {
 	if advice := s.pendingUpgrade(); advice != "" { // all replicas are too old to send health reports
-		sum.Add(spec.Finding{Name: "JetStream", State: stateUnchecked, Grade: spec.UnderWay, Detail: advice, More: streamReportCommand})
+		sum.Add(spec.Finding{Name: "JetStream", State: stateUnchecked, Grade: spec.InProgress, Detail: advice, More: streamReportCommand})
 		return sum, nil
 	}
 	sum = s.disks()
 	quotas := s.quotas()
-	if slices.ContainsFunc(sum.Findings, func(f spec.Finding) bool { return f.Grade == spec.Wrong }) {
+	if slices.ContainsFunc(sum.Findings, func(f spec.Finding) bool { return f.Grade == spec.Faulty }) {
 		// The room below a limit means nothing without room on the disk.
 		if quotas = slices.DeleteFunc(quotas, func(q health.Quota) bool { return !q.NearlyFull() }); len(quotas) == 0 {
 			return sum, nil
@@ -39,18 +39,18 @@ func (s *survey) storage() (sum spec.Summary, err error) {
 		return sum, cmp.Or(s.pingErr, errors.New("no replica could measure the storage usage"))
 	}
 	for _, q := range quotas {
-		f := spec.Finding{Name: q.Scope, Grade: spec.Well, More: streamReportCommand}
+		f := spec.Finding{Name: q.Scope, Grade: spec.Healthy, More: streamReportCommand}
 		usage := fmt.Sprintf("%d%% of %s", int(100*q.Share()), health.FormatBytes(q.Limit)) // Share is the fraction used
 		switch {
 		case q.NearlyFull():
-			f.State, f.Grade = "nearly full", spec.Wrong
+			f.State, f.Grade = "nearly full", spec.Faulty
 			f.Detail = usage + " used, and writes fail at the limit; " + remedy(q)
 		case q.Limit > 0:
 			f.State = q.Scope + " limit (" + usage + " used)"
 		case slices.ContainsFunc(quotas, isAccountQuota):
 			continue // the server's limit is unknown; assume that the account's limit is reached first
 		default:
-			f.State, f.Grade = stateUnchecked, spec.UnderWay
+			f.State, f.Grade = stateUnchecked, spec.InProgress
 			f.Detail = "NATS does not report its max_file_store; pass it to muster serve --max-file-store"
 		}
 		sum.Add(f)
@@ -58,7 +58,7 @@ func (s *survey) storage() (sum spec.Summary, err error) {
 	// Point out if the events stream, which retains a copy of every change, has no size limit.
 	if slices.ContainsFunc(s.streams(), func(st health.Stream) bool { return st.Name == wire.StreamEvents && st.Error == "" && st.MaxBytes == 0 }) {
 		sum.Findings = append(sum.Findings, spec.Finding{
-			Name: wire.StreamEvents, State: "unlimited", Grade: spec.UnderWay, More: "nats stream info " + wire.StreamEvents,
+			Name: wire.StreamEvents, State: "unlimited", Grade: spec.InProgress, More: "nats stream info " + wire.StreamEvents,
 			Detail: "events can use up the storage that records need; set a limit: nats stream edit " + wire.StreamEvents + " --max-bytes SIZE",
 		})
 	}

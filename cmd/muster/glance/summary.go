@@ -1,7 +1,7 @@
 // Package glance builds the status summary that `muster status` and the board (the web dashboard)
-// display. Start with [Open], then [Eye.Look], which returns the summary as a [Picture].
+// display. Start with [Open], then [Poller.Poll], which returns the summary as a [Summary].
 //
-// Each of Muster's functions (its NATS services) defines its own section in a [spec.Glance]. This
+// Each of Muster's functions (its NATS services) defines its own section in a [spec.StatusSection]. This
 // package adds sections for the NATS servers, the replicas (processes that serve the functions),
 // dead-lettered triggers (asynchronous requests that failed permanently) and storage. A section
 // that cannot be refreshed keeps its last contents, is graded [Unknown], and records when the
@@ -21,19 +21,19 @@ import (
 )
 
 // Unknown is the grade (severity) of a section that could not be refreshed. The other grades are
-// spec.Well (healthy), spec.UnderWay (informational) and spec.Wrong (needs attention).
+// spec.Healthy (healthy), spec.InProgress (informational) and spec.Faulty (needs attention).
 const Unknown spec.Grade = "unknown"
 
-// Picture is the status summary at one point in time, and the output of `muster status -o json`.
-type Picture struct {
+// Summary is the status summary at one point in time, and the output of `muster status -o json`.
+type Summary struct {
 	At       time.Time  `json:"at"`
 	Grade    spec.Grade `json:"grade"`          // the worst grade of any section
-	Blind    *Blind     `json:"blind,omitzero"` // set if NATS is unreachable, so that no section is current
+	Blind    *Staleness `json:"blind,omitzero"` // set if NATS is unreachable, so that no section is current
 	Sections []Section  `json:"sections"`       // worst first
 }
 
-// Blind describes a failure to get current data: when it began, and its reason.
-type Blind struct {
+// Staleness describes a failure to get current data: when it began, and its reason.
+type Staleness struct {
 	Since time.Time `json:"since"`
 	Why   string    `json:"why"`
 }
@@ -43,7 +43,7 @@ type Section struct {
 	Title    string         `json:"title"`
 	Grade    spec.Grade     `json:"grade"`
 	AsOf     time.Time      `json:"as_of,omitzero"` // when the contents were observed; zero if never
-	Blind    *Blind         `json:"blind,omitzero"` // set if the last refresh failed
+	Blind    *Staleness     `json:"blind,omitzero"` // set if the last refresh failed
 	Counts   []spec.Count   `json:"counts"`         // number of objects in each state, worst first
 	Findings []spec.Finding `json:"findings"`       // individual objects worth reporting, worst first
 	More     string         `json:"more"`           // shell command that lists all objects
@@ -51,7 +51,7 @@ type Section struct {
 
 // compareGrades orders grades with the worst first.
 func compareGrades(a, b spec.Grade) int {
-	order := []spec.Grade{spec.Wrong, Unknown, spec.UnderWay, spec.Well}
+	order := []spec.Grade{spec.Faulty, Unknown, spec.InProgress, spec.Healthy}
 	return cmp.Compare(slices.Index(order, a), slices.Index(order, b))
 }
 
@@ -72,7 +72,7 @@ func (s Section) withSummary(sum spec.Summary, now time.Time) Section {
 		s.Findings = sum.Findings[:min(len(sum.Findings), spec.FindingsMax)]
 	}
 	if sum.Stale {
-		return s.withFailure(Blind{s.AsOf, "the replica that responded cannot read its buckets"})
+		return s.withFailure(Staleness{s.AsOf, "the replica that responded cannot read its buckets"})
 	}
 	s.Blind, s.Grade = nil, s.lastKnownGrade()
 	return s
@@ -80,7 +80,7 @@ func (s Section) withSummary(sum spec.Summary, now time.Time) Section {
 
 // withFailure returns the section marked as Unknown, with its contents unchanged. If the previous
 // refresh failed too, the earlier start time is retained.
-func (s Section) withFailure(b Blind) Section {
+func (s Section) withFailure(b Staleness) Section {
 	if s.Blind != nil {
 		b.Since = s.Blind.Since
 	}
@@ -90,7 +90,7 @@ func (s Section) withFailure(b Blind) Section {
 
 // lastKnownGrade returns the worst grade in the section's contents, even if they are out of date.
 func (s Section) lastKnownGrade() spec.Grade {
-	grades := []spec.Grade{spec.Well}
+	grades := []spec.Grade{spec.Healthy}
 	if len(s.Counts) > 0 {
 		grades = append(grades, s.Counts[0].Grade)
 	}
@@ -100,22 +100,22 @@ func (s Section) lastKnownGrade() spec.Grade {
 	return slices.MinFunc(grades, compareGrades)
 }
 
-// Shown returns the grade with which to display a count or finding of grade g. That is Unknown
+// DisplayGrade returns the grade with which to display a count or finding of grade g. That is Unknown
 // while the section is out of date, and g otherwise.
-func (s Section) Shown(g spec.Grade) spec.Grade {
+func (s Section) DisplayGrade(g spec.Grade) spec.Grade {
 	if s.Blind != nil {
 		return Unknown
 	}
 	return g
 }
 
-// Left returns the N for "and N more" below a list of findings. shown is the number of findings in
+// Omitted returns the N for "and N more" below a list of findings. shown is the number of findings in
 // that list. The total from which it is subtracted is the number of counted objects with a grade
-// other than spec.Well, or the number of findings if that is larger.
-func (s Section) Left(shown int) int {
+// other than spec.Healthy, or the number of findings if that is larger.
+func (s Section) Omitted(shown int) int {
 	n := 0
 	for _, c := range s.Counts {
-		if c.Grade != spec.Well {
+		if c.Grade != spec.Healthy {
 			n += c.N
 		}
 	}
@@ -127,7 +127,7 @@ func (s Section) Left(shown int) int {
 func (s Section) Trouble() string {
 	var parts []string
 	for _, c := range s.Counts {
-		if s.Shown(c.Grade) == spec.Wrong {
+		if s.DisplayGrade(c.Grade) == spec.Faulty {
 			parts = append(parts, fmt.Sprintf("%d %s", c.N, StateLabel(c.State)))
 		}
 	}
@@ -148,7 +148,7 @@ var causesFirst = []string{serversTitle, storageTitle, replicasTitle, "hives", "
 
 // causeRank orders the sections that need attention. The others keep their order.
 func (s Section) causeRank() int {
-	if s.Grade != spec.Wrong {
+	if s.Grade != spec.Faulty {
 		return 0
 	} else if i := slices.Index(causesFirst, s.Title); i >= 0 {
 		return i
@@ -158,20 +158,20 @@ func (s Section) causeRank() int {
 
 // newPicture returns a Picture with a copy of sections, sorted worst first. outage is nil unless
 // NATS is unreachable.
-func newPicture(sections []Section, outage *Blind, now time.Time) Picture {
+func newPicture(sections []Section, outage *Staleness, now time.Time) Summary {
 	sections = slices.Clone(sections)
 	slices.SortStableFunc(sections, func(a, b Section) int {
 		return cmp.Or(compareGrades(a.Grade, b.Grade), compareGrades(a.lastKnownGrade(), b.lastKnownGrade()), cmp.Compare(a.causeRank(), b.causeRank()))
 	})
-	return Picture{At: now, Grade: sections[0].Grade, Blind: outage, Sections: sections}
+	return Summary{At: now, Grade: sections[0].Grade, Blind: outage, Sections: sections}
 }
 
-// Fine reports whether every section is current and none needs attention.
-func (p Picture) Fine() bool { return compareGrades(p.Grade, Unknown) > 0 }
+// Healthy reports whether every section is current and none needs attention.
+func (p Summary) Healthy() bool { return compareGrades(p.Grade, Unknown) > 0 }
 
 // Headline returns a one-line summary. It reports a NATS or JetStream outage if there is one, and
-// otherwise names the sections with the worst grade if that grade is spec.Wrong or Unknown.
-func (p Picture) Headline() string {
+// otherwise names the sections with the worst grade if that grade is spec.Faulty or Unknown.
+func (p Summary) Headline() string {
 	var titles []string
 	for _, s := range p.Sections {
 		if s.Grade == p.Grade {
@@ -189,9 +189,9 @@ func (p Picture) Headline() string {
 		return p.diskHeadline()
 	case p.Sections[0].outageHeadline() != "": // a JetStream failure
 		return p.Sections[0].outageHeadline()
-	case p.Grade == spec.Wrong && titleList == storageTitle:
+	case p.Grade == spec.Faulty && titleList == storageTitle:
 		return "Storage needs attention"
-	case p.Grade == spec.Wrong:
+	case p.Grade == spec.Faulty:
 		return strings.ToUpper(titleList[:1]) + titleList[1:] + " need attention"
 	case p.Grade == Unknown:
 		return "Cannot check " + titleList
@@ -207,7 +207,7 @@ func (p Picture) Headline() string {
 func Clock(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
 
 // Same reports whether p and o have equal sections, ignoring their AsOf times.
-func (p Picture) Same(o Picture) bool {
+func (p Summary) Same(o Summary) bool {
 	return slices.EqualFunc(p.Sections, o.Sections, func(a, b Section) bool {
 		a.AsOf = b.AsOf
 		return reflect.DeepEqual(a, b)

@@ -17,7 +17,7 @@ import (
 	"muster/wire"
 )
 
-// survey is the data that one poll of the status poller, [Eye], collects from JetStream and from
+// survey is the data that one poll of the status poller, [Poller], collects from JetStream and from
 // the replicas, the processes that serve Muster's functions (its NATS services). The status
 // summary's sections for NATS servers, replicas, dead letters (asynchronous requests that failed
 // permanently) and storage are all computed from it.
@@ -48,7 +48,7 @@ var errReportUnsupported = errors.New("a NATS user predates this release: run mu
 // and is new enough to serve one. It fetches the dead-letter stream's info concurrently. Each
 // request goes through e.attempt, which adds a timeout and turns a permission denial into
 // errNotPermitted.
-func (e *Eye) takeSurvey(ctx context.Context) *survey {
+func (e *Poller) takeSurvey(ctx context.Context) *survey {
 	s := &survey{functions: make([]functionReplicas, len(e.functionNames))}
 	var requests sync.WaitGroup
 	defer requests.Wait()
@@ -85,7 +85,7 @@ func (s *survey) isServed(function string) bool {
 }
 
 // fetchReport requests the health report of the replica with the given ID.
-func (e *Eye) fetchReport(ctx context.Context, id string) replicaReport {
+func (e *Poller) fetchReport(ctx context.Context, id string) replicaReport {
 	r, subject, start := replicaReport{id: id}, wire.ReplicaHealth(id), time.Now()
 	r.err = e.attempt(ctx, subject, func(ctx context.Context) error { return ask.Send(ctx, e.nc, subject, nil, nil, &r.Report) })
 	// wire.ErrSilent covers both a timeout and "no responders", so the elapsed time tells them
@@ -98,7 +98,7 @@ func (e *Eye) fetchReport(ctx context.Context, id string) replicaReport {
 	return r
 }
 
-func (e *Eye) fetchDeadStreamInfo(ctx context.Context) (info *jetstream.StreamInfo, err error) {
+func (e *Poller) fetchDeadStreamInfo(ctx context.Context) (info *jetstream.StreamInfo, err error) {
 	js, err := jetstream.New(e.nc)
 	if err != nil {
 		return nil, fmt.Errorf("set up JetStream: %w", err)

@@ -88,12 +88,12 @@ func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
 		section := func(title string, summarize func() (spec.Summary, error)) Section {
 			sum, err := summarize()
 			if err != nil {
-				return Section{Title: title}.withFailure(Blind{})
+				return Section{Title: title}.withFailure(Staleness{})
 			}
 			return Section{Title: title}.withSummary(sum, time.Now())
 		}
 		p := newPicture([]Section{section(serversTitle, s.servers), section(replicasTitle, s.replicas), section(storageTitle, s.storage)}, nil, time.Now())
-		if p.Headline() != c.headline || p.Fine() != strings.HasPrefix(c.headline, "All is well") || !strings.Contains(fmt.Sprint(p), c.shows) {
+		if p.Headline() != c.headline || p.Healthy() != strings.HasPrefix(c.headline, "All is well") || !strings.Contains(fmt.Sprint(p), c.shows) {
 			t.Errorf("want %q with %q, got %q: %v", c.headline, c.shows, p.Headline(), p)
 		}
 	}
@@ -102,7 +102,7 @@ func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
 func TestLook_ARetryDoesNotHideAFrozenReplica(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
-		eye, err := Open(link.URL(url), "test", []spec.Function{{Name: "own", Glance: &spec.Glance{
+		eye, err := Open(link.URL(url), "test", []spec.Function{{Name: "own", Glance: &spec.StatusSection{
 			Title: "things",
 			Look: func(ctx context.Context, ask spec.AskOp) (spec.Summary, error) {
 				return spec.Summary{}, ask(ctx, "list", nil, nil)
@@ -121,7 +121,7 @@ func TestLook_ARetryDoesNotHideAFrozenReplica(t *testing.T) {
 			t.Fatal(err)
 		}
 		natstest.Eventually(t, time.Minute, "the timeout to be reported", func() bool {
-			return strings.Contains(fmt.Sprint(eye.Look(t.Context())), unresponsiveFinding.Detail)
+			return strings.Contains(fmt.Sprint(eye.Poll(t.Context())), unresponsiveFinding.Detail)
 		})
 	})
 }

@@ -25,7 +25,7 @@ func (d deadTriggersCollector) Collect(ch chan<- prometheus.Metric) {
 	if err != nil || !d.nc.IsConnected() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), link.LookTimeout) // the timeout of a simple NATS request
+	ctx, cancel := context.WithTimeout(context.Background(), link.RequestTimeout) // the timeout of a simple NATS request
 	defer cancel()
 	if stream, err := js.Stream(ctx, wire.StreamDead); err == nil {
 		ch <- prometheus.MustNewConstMetric(deadTriggersDesc, prometheus.GaugeValue, float64(stream.CachedInfo().State.Msgs))

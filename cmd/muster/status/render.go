@@ -11,7 +11,7 @@ import (
 	"muster/runtime/spec"
 )
 
-// This file renders the status summary (a glance.Picture) as text: a headline, then for each
+// This file renders the status summary (a glance.Summary) as text: a headline, then for each
 // section a line of counts by state and a table of findings (individual objects worth reporting).
 // The field Blind of a summary or section is set if it could not be refreshed. The field More holds
 // a shell command that shows details.
@@ -21,12 +21,12 @@ const maxFindings = 10
 
 // toneByGrade maps severities (healthy, informational, needs attention) to colours. The grade
 // glance.Unknown gets no colour.
-var toneByGrade = map[spec.Grade]screen.Tone{spec.Well: screen.Good, spec.UnderWay: screen.Warn, spec.Wrong: screen.Bad}
+var toneByGrade = map[spec.Grade]screen.Tone{spec.Healthy: screen.Good, spec.InProgress: screen.Warn, spec.Faulty: screen.Bad}
 
 // renderToFit renders p with as many findings per section as fit in height lines, up to
 // maxFindings. It always allows one finding per section, so the result may exceed height. A height
 // of 0 means no limit.
-func renderToFit(p glance.Picture, s screen.Screen, height int) string {
+func renderToFit(p glance.Summary, s screen.Screen, height int) string {
 	for n := maxFindings; ; n-- {
 		if t := render(p, s, n); height <= 0 || n == 1 || strings.Count(t, "\n") <= height {
 			return t
@@ -42,12 +42,12 @@ type page struct {
 }
 
 // render renders p with at most findingsLimit findings per section.
-func render(p glance.Picture, s screen.Screen, findingsLimit int) string {
+func render(p glance.Summary, s screen.Screen, findingsLimit int) string {
 	out := &page{screen: s, now: p.At}
 	headline := screen.Cell{Text: p.Headline() + ".", Tone: toneByGrade[p.Grade]}
 	if p.Blind != nil {
 		headline.Text = fmt.Sprintf("%s (%s): %s.", p.Headline(), screen.Ago(p.At.Sub(p.Blind.Since)), p.Blind.Why)
-	} else if p.Fine() { // every section is current, and none needs attention
+	} else if p.Healthy() { // every section is current, and none needs attention
 		headline.Tone = screen.Good
 	}
 	out.writeTable("", []screen.Cell{headline})
@@ -92,7 +92,7 @@ func (p *page) writeCounts(s glance.Section) {
 	rest := p.screen.Table(nil, [][]screen.Cell{{{Text: fmt.Sprintf("%-13s", s.Title), Tone: screen.Strong}, {Text: text}}})
 	for i, count := range counts {
 		if before, after, found := strings.Cut(rest, " "+count); found {
-			p.WriteString(before + " " + p.screen.Paint(toneByGrade[s.Shown(s.Counts[i].Grade)], count))
+			p.WriteString(before + " " + p.screen.Paint(toneByGrade[s.DisplayGrade(s.Counts[i].Grade)], count))
 			rest = after
 		}
 	}
@@ -117,10 +117,10 @@ func (p *page) writeFindings(s glance.Section, findings []glance.Row) {
 			state += " " + screen.Age(s.AsOf.Sub(f.Since)) // how long the object has been in this state
 		}
 		// Shown replaces the grade with glance.Unknown while the section is out of date.
-		rows = append(rows, []screen.Cell{{Text: names}, {Text: state, Tone: toneByGrade[s.Shown(f.Grade)]}, {Text: f.Detail}})
+		rows = append(rows, []screen.Cell{{Text: names}, {Text: state, Tone: toneByGrade[s.DisplayGrade(f.Grade)]}, {Text: f.Detail}})
 	}
 	p.writeTable(indent, rows...)
-	omitted := s.Left(glance.Named(findings))
+	omitted := s.Omitted(glance.Named(findings))
 	if command := s.Findings[0].More; omitted == 0 || command != s.More {
 		p.writeTable(indent, []screen.Cell{{Text: "see: " + command, Tone: screen.Faint}})
 	}

@@ -14,15 +14,15 @@ import (
 
 // thousandOutOfSync returns a summary of 1,000 out-of-sync hives, whose details contain an escape
 // sequence, wide characters and newlines.
-func thousandOutOfSync() glance.Picture {
+func thousandOutOfSync() glance.Summary {
 	now := time.Date(2026, 1, 1, 3, 0, 0, 0, time.UTC)
-	hives := glance.Section{Title: "hives", Grade: spec.Wrong, AsOf: now, More: "list", Counts: []spec.Count{{State: "off", N: 1000, Grade: spec.Wrong}}}
+	hives := glance.Section{Title: "hives", Grade: spec.Faulty, AsOf: now, More: "list", Counts: []spec.Count{{State: "off", N: 1000, Grade: spec.Faulty}}}
 	for i := range spec.FindingsMax {
 		hives.Findings = append(hives.Findings, spec.Finding{
-			Name: fmt.Sprint("h", i), State: "off", Grade: spec.Wrong, Since: now.Add(-time.Hour), Detail: fmt.Sprint("\x1b[2J", i) + strings.Repeat("満杯 full\n", 12), More: "show",
+			Name: fmt.Sprint("h", i), State: "off", Grade: spec.Faulty, Since: now.Add(-time.Hour), Detail: fmt.Sprint("\x1b[2J", i) + strings.Repeat("満杯 full\n", 12), More: "show",
 		})
 	}
-	return glance.Picture{At: now, Grade: spec.Wrong, Sections: []glance.Section{hives, {Title: "racks", Grade: spec.Well, AsOf: now}}}
+	return glance.Summary{At: now, Grade: spec.Faulty, Sections: []glance.Section{hives, {Title: "racks", Grade: spec.Healthy, AsOf: now}}}
 }
 
 func TestFit_AThousandOnOneScreen(t *testing.T) {
@@ -46,7 +46,7 @@ func TestText_BlindIsNeitherRedNorGreen(t *testing.T) {
 	if got := render(p, s, 1); !strings.Contains(got, anyColour) {
 		t.Errorf("while it sees: %q", got)
 	}
-	p.Blind, p.Grade, p.At = &glance.Blind{Since: p.At, Why: "away"}, glance.Unknown, p.At.Add(5*time.Minute)
+	p.Blind, p.Grade, p.At = &glance.Staleness{Since: p.At, Why: "away"}, glance.Unknown, p.At.Add(5*time.Minute)
 	for i := range p.Sections {
 		p.Sections[i].Blind, p.Sections[i].Grade = p.Blind, p.Grade
 	}
@@ -70,7 +70,7 @@ func TestPrint_TranslatesOffOnlyInTables(t *testing.T) {
 
 func TestText_EachCountHasItsOwnColour(t *testing.T) {
 	p, s := thousandOutOfSync(), screen.Screen{Colour: true}
-	p.Sections[0].Counts = append(p.Sections[0].Counts, spec.Count{State: "in sync", N: 7, Grade: spec.Well})
+	p.Sections[0].Counts = append(p.Sections[0].Counts, spec.Count{State: "in sync", N: 7, Grade: spec.Healthy})
 	if got := render(p, s, 1); !strings.Contains(got, s.Paint(screen.Bad, "1000 out of sync")+", "+s.Paint(screen.Good, "7 in sync")) {
 		t.Errorf("%q", got)
 	}

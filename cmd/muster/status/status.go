@@ -1,6 +1,6 @@
 // Package status implements `muster status`, which prints a summary of the health of Muster and its
-// fleet as text or JSON. Package glance builds the summary (a glance.Picture); each call of Look on
-// its poller (a glance.Eye) fetches a new one. Start with [Command.Run].
+// fleet as text or JSON. Package glance builds the summary (a glance.Summary); each call of Look on
+// its poller (a glance.Poller) fetches a new one. Start with [Command.Run].
 package status
 
 import (
@@ -48,12 +48,12 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	if c.Watch {
 		return c.watch(ctx, poller, std.Out)
 	}
-	p := poller.Look(ctx)
+	p := poller.Poll(ctx)
 	if ctx.Err() != nil {
 		return cli.Exit(cli.Interrupted, nil)
 	}
 	switch err := c.print(std.Out, p); {
-	case err != nil || p.Fine(): // Fine: every section is current and none needs attention
+	case err != nil || p.Healthy(): // Fine: every section is current and none needs attention
 		return err
 	case p.Blind != nil: // NATS is unreachable
 		return cli.Exit(cli.Unavailable, nil)
@@ -62,7 +62,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 }
 
 // print writes the summary p in the selected output format.
-func (c Command) print(out io.Writer, p glance.Picture) error {
+func (c Command) print(out io.Writer, p glance.Summary) error {
 	text := renderToFit(p, screen.Of(out), terminalRows(out))
 	if c.Output == "json" {
 		b, err := json.Marshal(p)
@@ -80,10 +80,10 @@ func (c Command) print(out io.Writer, p glance.Picture) error {
 // watch fetches summaries until ctx ends or a write fails. For table output on a terminal, it
 // redraws the screen every time. For JSON output or a pipe, it prints a summary only if that
 // differs from the last one printed.
-func (c Command) watch(ctx context.Context, poller *glance.Eye, out io.Writer) (err error) {
-	var printed glance.Picture
+func (c Command) watch(ctx context.Context, poller *glance.Poller, out io.Writer) (err error) {
+	var printed glance.Summary
 	for err == nil {
-		switch p := poller.Look(ctx); {
+		switch p := poller.Poll(ctx); {
 		case ctx.Err() != nil:
 			return nil
 		case c.Output != "json" && terminalRows(out) > 0:
@@ -91,13 +91,13 @@ func (c Command) watch(ctx context.Context, poller *glance.Eye, out io.Writer) (
 		case !p.Same(printed):
 			printed, err = p, c.print(out, p)
 		}
-		ctxtime.Sleep(ctx, glance.Every) // the poll interval
+		ctxtime.Sleep(ctx, glance.PollInterval) // the poll interval
 	}
 	return err
 }
 
 // redraw overwrites the terminal's contents line by line. Clearing the screen first would flicker.
-func redraw(out io.Writer, p glance.Picture) error {
+func redraw(out io.Writer, p glance.Summary) error {
 	const home, clearLine, clearBelow = "\x1b[H", "\x1b[K", "\x1b[J"
 	s, rows := screen.Of(out), terminalRows(out)
 	lines := strings.SplitAfter(s.Paint(screen.Faint, glance.Clock(p.At))+"\n"+renderToFit(p, s, rows-1), "\n")

@@ -30,9 +30,9 @@ func (c causesFlag) startCauses(ctx context.Context, conn connection.Flags, std 
 		return std, func() {}, nil
 	}
 	std.Out = &lockedWriter{w: std.Out}
-	nameUsers := conn.Named()                                               // replaces users' public keys in a text with their names
-	last := ""                                                              // the last line printed, to skip the repeat of a revision after a reconnect
-	_, stop, err = watchKey(ctx, conn, bucket, key, func(s runtime.Sight) { // a Sight is one update of the watch
+	nameUsers := conn.Named()                                                     // replaces users' public keys in a text with their names
+	last := ""                                                                    // the last line printed, to skip the repeat of a revision after a reconnect
+	_, stop, err = watchKey(ctx, conn, bucket, key, func(s runtime.Observation) { // a Sight is one update of the watch
 		if s.Blind != nil { // the error that prevents reading the key
 			fmt.Fprintln(std.Err, "muster: causes are currently unavailable:", s.Blind)
 		}
@@ -46,7 +46,7 @@ func (c causesFlag) startCauses(ctx context.Context, conn connection.Flags, std 
 
 // causeLine formats the revision in the watch update s, with the CloudEvents headers that record
 // its origin. It returns "" if the key is unreadable or has no revision.
-func causeLine(key string, s runtime.Sight) string {
+func causeLine(key string, s runtime.Observation) string {
 	r := s.Revision
 	if s.Blind != nil || r.Revision == 0 {
 		return ""

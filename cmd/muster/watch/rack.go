@@ -90,7 +90,7 @@ func progressOfChange(s join.Status) progress.State {
 		Rack: s.Rack + " changes its " + c.Kind + ":", State: join.State(c.State), Message: s.Message, Members: c.Members, Missing: c.Missing,
 	}
 	for _, p := range c.Problems {
-		asJoin.Say([]wire.Baseboard{p.Baseboard}, p.Problem) // appends to asJoin.Problems
+		asJoin.AddProblem([]wire.Baseboard{p.Baseboard}, p.Problem) // appends to asJoin.Problems
 	}
 	asJoin.Problems = append(asJoin.Problems, s.Problems...)
 	p := progressOf(asJoin)

@@ -48,10 +48,10 @@ func validateName(kind, name string) error {
 }
 
 // watchKey connects to NATS and watches a key in the background. It calls onUpdate with an
-// observation of the key (a runtime.Sight) at the start, after each change, and when the key
+// observation of the key (a runtime.Observation) at the start, after each change, and when the key
 // becomes unreadable. bus is the connection. stop ends the watch, waits for onUpdate to return and
 // closes the connection.
-func watchKey(ctx context.Context, c connection.Flags, bucket, key string, onUpdate func(runtime.Sight)) (bus *runtime.Bus, stop func(), err error) {
+func watchKey(ctx context.Context, c connection.Flags, bucket, key string, onUpdate func(runtime.Observation)) (bus *runtime.Bus, stop func(), err error) {
 	bus, err = runtime.Connect(runtime.Options{Name: "muster watch", Dial: c.Dial, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return nil, nil, connection.DialFailed(err)
@@ -72,7 +72,7 @@ func watchKey(ctx context.Context, c connection.Flags, bucket, key string, onUpd
 // error, and polling continues.
 func pollOnChange(ctx context.Context, c connection.Flags, std cli.Streams, bucket, key string, poll func(context.Context, *runtime.Bus) (done bool, err error)) error {
 	changed := make(chan struct{}, 1)
-	bus, stop, err := watchKey(ctx, c, bucket, key, func(runtime.Sight) {
+	bus, stop, err := watchKey(ctx, c, bucket, key, func(runtime.Observation) {
 		select {
 		case changed <- struct{}{}:
 		default:

@@ -16,8 +16,8 @@ import (
 	"muster/wire"
 )
 
-// Order is a request to put an agent (a supervised program) into a desired state.
-type Order struct {
+// Request is a request to put an agent (a supervised program) into a desired state.
+type Request struct {
 	Agent    string
 	State    wire.State
 	Config   string // the agent's JSON config; "" for none
@@ -25,11 +25,11 @@ type Order struct {
 	Unwell   bool   // health checks failed: restart the process, unless it is frozen, in which case only resume it
 }
 
-// Bring reconciles an agent with the desired state: it starts, pauses, resumes, restarts, stops or
+// Apply reconciles an agent with the desired state: it starts, pauses, resumes, restarts, stops or
 // destroys the agent as needed. It is idempotent unless o.Unwell is set. If ctx is done during a
 // stop, the next call continues that stop, even after a restart of the hive (the daemon that owns
 // r). An invalid config never starts or replaces a process, and never prevents a stop.
-func (r *Runner) Bring(ctx context.Context, o Order) error {
+func (r *Runner) Apply(ctx context.Context, o Request) error {
 	if !wire.ValidName(o.Agent) { // the name becomes part of file paths
 		return errInvalidName
 	}
@@ -176,7 +176,7 @@ func (r *Runner) supervise(a *agent, current *run) {
 			reason += ": " + quote
 		}
 		current.exited.Store(true)
-		a.exit.Store(&End{Why: reason, Ran: ran})
+		a.exit.Store(&Exit{Why: reason, Ran: ran})
 		close(current.exitHandled)
 		r.goBackground(func(ctx context.Context) {
 			defer context.AfterFunc(ctx, cancel)()

@@ -56,7 +56,7 @@ func TestBring_KeepsTheProcessWhenKeysAreReordered(t *testing.T) {
 		upgrade()
 		r.Close()
 		r.open(r.Dir)
-		if r.Recognize("a", script(sleeps)) || !r.Keeps("a", reordered) || r.apply(wire.Up, reordered) != first {
+		if r.Recognize("a", script(sleeps)) || !r.WouldKeep("a", reordered) || r.apply(wire.Up, reordered) != first {
 			t.Fatalf("%s: the process of an older hive was not recognized", name)
 		}
 	}
@@ -77,7 +77,7 @@ func TestCheck_TimeoutAndStrict(t *testing.T) {
 			}
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
-			if err := r.Look(ctx, "a", wire.Up); !errors.Is(err, context.Canceled) {
+			if err := r.Check(ctx, "a", wire.Up); !errors.Is(err, context.Canceled) {
 				t.Errorf("%s: a cancelled check returned %v", check, err)
 			}
 		}
@@ -112,11 +112,11 @@ func TestAgents_AreFreedWhenDestroyedOrForgotten(t *testing.T) {
 	r := newRig(t)
 	r.apply(wire.Up, script(sleeps))
 	r.must(r.tryApply(wire.Destroyed, script(sleeps)))
-	if r.Runs("a") || r.Looks("a") || r.Ended("a") != nil || r.checkHealth(wire.Destroyed) != "passed" || len(r.all()) != 0 {
+	if r.Running("a") || r.HasCommand("a") || r.TakeExit("a") != nil || r.checkHealth(wire.Destroyed) != "passed" || len(r.all()) != 0 {
 		t.Error("a destroyed agent is still tracked")
 	}
 	first := r.apply(wire.Up, script(sleeps))
-	if r.Forget("a"); !r.Runs("a") {
+	if r.Forget("a"); !r.Running("a") {
 		t.Error("a running agent was dropped")
 	}
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
@@ -129,7 +129,7 @@ func TestCheck_ErrorNamesTheURLWithoutCredentials(t *testing.T) {
 	defer server.Close()
 	port := server.Listener.Addr().(*net.TCPAddr).Port
 	r.apply(wire.Up, script(sleeps, fmt.Sprintf(`"check":{"http":"http://me:hunter2@:%d/healthz?key=hunter2"}`, port)))
-	if err, want := r.Look(t.Context(), "a", wire.Up), fmt.Sprintf("HTTP status 404 (GET http://localhost:%d/healthz)", port); err == nil || err.Error() != want {
+	if err, want := r.Check(t.Context(), "a", wire.Up), fmt.Sprintf("HTTP status 404 (GET http://localhost:%d/healthz)", port); err == nil || err.Error() != want {
 		t.Errorf("%v, want %s", err, want)
 	}
 }
@@ -150,7 +150,7 @@ func TestAddress_ChangeRestartsOnlyAgentsThatUseIt(t *testing.T) {
 			t.Errorf("%s: restarted for the same address", config)
 		}
 		r.SetAddress("127.0.0.3")
-		if moved := r.Moved("a", config); moved != want || (r.apply(wire.Up, config) != first) != want || r.Moved("a", config) {
+		if moved := r.AddressChanged("a", config); moved != want || (r.apply(wire.Up, config) != first) != want || r.AddressChanged("a", config) {
 			t.Errorf("%s: moved %t, restarted %t", config, moved, first.Gone())
 		}
 	}

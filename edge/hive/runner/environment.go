@@ -54,9 +54,9 @@ func (r *Runner) SetAddress(host string) {
 	r.host = host
 }
 
-// Moved reports whether the agent's process must be restarted, because it was started with another
+// AddressChanged reports whether the agent's process must be restarted, because it was started with another
 // MUSTER_ADDRESS and its config depends on that address.
-func (r *Runner) Moved(name, config string) bool {
+func (r *Runner) AddressChanged(name, config string) bool {
 	p, err := parse(config)
 	return err == nil && r.moved(r.find(name), p)
 }

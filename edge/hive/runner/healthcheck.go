@@ -18,12 +18,12 @@ import (
 	"muster/wire"
 )
 
-// Look runs a health check: it verifies that the processes of the named agent (a supervised
+// Check runs a health check: it verifies that the processes of the named agent (a supervised
 // program) are in the given state and, if that state is up, runs the HTTP or command check from the
 // agent's config with that check's timeout. An agent without a process passes for every state
-// except up. Look returns nil if the check passed, a [hook.No] if it failed, and any other error if
+// except up. Look returns nil if the check passed, a [hook.CheckFailure] if it failed, and any other error if
 // it was inconclusive.
-func (r *Runner) Look(ctx context.Context, name string, state wire.State) error {
+func (r *Runner) Check(ctx context.Context, name string, state wire.State) error {
 	a := r.find(name)
 	current, p := a.current.Load(), a.program.Load() // the current run and the parsed config; either may be nil
 	leader, err := process.Stat{}, process.ErrGone   // leader is the agent's main process
@@ -32,7 +32,7 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 	}
 	switch gone := errors.Is(err, process.ErrGone); {
 	case gone && state == wire.Up:
-		return hook.No("the process has exited")
+		return hook.CheckFailure("the process has exited")
 	case gone:
 		return nil
 	case err != nil:
@@ -40,9 +40,9 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 	case state == wire.Paused && current.Frozen():
 		return nil
 	case state != wire.Up:
-		return hook.No("the process is running")
+		return hook.CheckFailure("the process is running")
 	case leader.Stopped || current.Cgroup.Frozen(): // by a stop signal, or by the cgroup freezer
-		return hook.No("the process is frozen")
+		return hook.CheckFailure("the process is frozen")
 	case p != nil && (p.Check.HTTP != "" || p.Check.Command != nil):
 		err := r.runConfiguredCheck(ctx, name, *p)
 		if ctx.Err() == nil {
@@ -56,7 +56,7 @@ func (r *Runner) Look(ctx context.Context, name string, state wire.State) error 
 // defaultCheckTimeout applies to a config without check.timeout.
 const defaultCheckTimeout = 10 * time.Second
 
-// runConfiguredCheck runs the health check from the config. Its results are those of [Runner.Look].
+// runConfiguredCheck runs the health check from the config. Its results are those of [Runner.Check].
 // If the config sets check.strict, inconclusive results such as timeouts count as failures, unless
 // ctx is done or the runner was out of resources.
 func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program) (err error) {
@@ -78,8 +78,8 @@ func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program)
 	case checkCtx.Err() != nil:
 		err = fmt.Errorf("timed out after %v", timeout)
 	}
-	if _, failed := errors.AsType[hook.No](err); failed || p.Check.Strict && !outOfResources(err) {
-		return hook.No(err.Error() + request)
+	if _, failed := errors.AsType[hook.CheckFailure](err); failed || p.Check.Strict && !outOfResources(err) {
+		return hook.CheckFailure(err.Error() + request)
 	}
 	return fmt.Errorf("%w%s", err, request)
 }
@@ -109,8 +109,8 @@ func (r *Runner) checkCommand(ctx context.Context, name string, p program) error
 		return err
 	}
 	text := string(r.Assets(name).Redact([]byte(err.Error())))
-	if _, failed := errors.AsType[hook.No](err); failed {
-		return hook.No(text)
+	if _, failed := errors.AsType[hook.CheckFailure](err); failed {
+		return hook.CheckFailure(text)
 	} else if text != err.Error() {
 		return errors.New(text)
 	}
@@ -154,14 +154,14 @@ func checkHTTP(ctx context.Context, target string) error {
 		err = errno // drop the local port, which would make each error look like a new one
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) {
-		return hook.No(err.Error())
+		return hook.CheckFailure(err.Error())
 	} else if outOfResources(err) {
 		return err
 	} else if err != nil {
 		return errors.New(oneLine([]byte(err.Error())))
 	}
 	if status/100 != 2 {
-		return hook.No(fmt.Sprint("HTTP status ", status))
+		return hook.CheckFailure(fmt.Sprint("HTTP status ", status))
 	}
 	return nil
 }

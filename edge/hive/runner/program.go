@@ -66,10 +66,10 @@ func SameProcess(config, other string) bool {
 	return err == nil && err2 == nil && p.hash == q.hash
 }
 
-// Keeps reports whether the named agent has a live process that would keep running if
-// [Runner.Bring], which reconciles an agent, were called with the state "up" and this config. Keeps
+// WouldKeep reports whether the named agent has a live process that would keep running if
+// [Runner.Apply], which reconciles an agent, were called with the state "up" and this config. Keeps
 // never waits for a start or stop.
-func (r *Runner) Keeps(name, config string) bool {
+func (r *Runner) WouldKeep(name, config string) bool {
 	p, err := parse(config)
 	a := r.find(name)
 	return err == nil && a.runsProgram(p) && !r.moved(a, p)

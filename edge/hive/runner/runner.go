@@ -1,7 +1,7 @@
 // Package runner runs agents as local processes. An agent is a long-running program, and a hive is
 // the Muster daemon that manages the agents of one host. The runner only executes requests and
 // reports what it observes; the hive decides when to restart an agent. Start with [Open], then
-// [Runner.Bring] (apply a state) and [Runner.Look] (health check).
+// [Runner.Apply] (apply a state) and [Runner.Check] (health check).
 //
 // Each agent runs in its own Unix session and does not depend on the hive process. It survives a restart
 // of the hive, and the next hive process adopts it. To make that crash-safe, the runner writes a
@@ -83,7 +83,7 @@ type agent struct {
 	output  output
 	program atomic.Pointer[program] // the parsed config from the most recent call of Bring
 	current atomic.Pointer[run]     // nil if the agent has no processes
-	exit    atomic.Pointer[End]     // an unexpected exit that has not been collected with Ended yet
+	exit    atomic.Pointer[Exit]    // an unexpected exit that has not been collected with Ended yet
 	failed  atomic.Pointer[failedRun]
 
 	// hash identifies the config of the current run. It is program.hash, the hash of the canonical
@@ -110,16 +110,16 @@ type run struct {
 	cancelCleanup func() // interrupts the stop of the processes that remain after an unexpected exit
 }
 
-// Found describes an agent that [Open] found, left by an earlier hive process.
-type Found struct {
+// Adopted describes an agent that [Open] found, left by an earlier hive process.
+type Adopted struct {
 	Agent    string
 	Revision uint64    // revision of the hive's desired state that was last passed to Bring; 0 if unknown
 	Began    time.Time // when its process started; zero if it is not running
 	Stopping bool      // a stop was interrupted; call Bring with the state wire.Offline to finish it
 }
 
-// End describes an unexpected exit of an agent's main process.
-type End struct {
+// Exit describes an unexpected exit of an agent's main process.
+type Exit struct {
 	Why string        // the exit status and a quote from the output
 	Ran time.Duration // how long the process ran
 }
@@ -129,7 +129,7 @@ var ErrUnsupported = errors.New("running agents needs Linux, with /proc mounted 
 
 // Open returns a runner that has adopted the agents left in o.Dir by an earlier hive process. It
 // also stops any health-check commands that the earlier process left running.
-func Open(o Options) (r *Runner, found []Found, err error) {
+func Open(o Options) (r *Runner, found []Adopted, err error) {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if _, usable := process.Self(); err != nil || !usable {
 		return nil, nil, ErrUnsupported
@@ -155,7 +155,7 @@ func Open(o Options) (r *Runner, found []Found, err error) {
 	r.goBackground = func(task func(context.Context)) { tasks.Go(func() { task(ctx) }) }
 	r.stopBackground = func() { cancel(); tasks.Wait() }
 	for _, check := range hook.Orphans(r.owner) {
-		tasks.Go(check.End) // stops the leftover command
+		tasks.Go(check.Stop) // stops the leftover command
 	}
 	for name, saved := range states {
 		found = append(found, r.adopt(name, saved, marked[name]))
@@ -165,11 +165,11 @@ func Open(o Options) (r *Runner, found []Found, err error) {
 
 // adopt takes over an agent from its saved state. marked lists the processes whose environment
 // identifies them as the agent's.
-func (r *Runner) adopt(name string, saved savedState, marked []process.ID) Found {
+func (r *Runner) adopt(name string, saved savedState, marked []process.ID) Adopted {
 	a := r.agent(name)
 	saved.Address = cmp.Or(saved.Address, addressHash(r.LastAddress))
 	a.saved, a.output.runStart = saved, saved.LogOffset
-	found := Found{Agent: name, Revision: saved.Revision, Stopping: !saved.KillAt.IsZero()}
+	found := Adopted{Agent: name, Revision: saved.Revision, Stopping: !saved.KillAt.IsZero()}
 	if saved.Leader.PID != 0 {
 		// Leader is the agent's main process. false means that it is not a child of this process.
 		current := &run{Tree: process.NewTree(saved.Leader, false, r.cgroup.FindChild(name, saved.Leader), marked, &r.trees), startedAt: saved.Began}
@@ -199,24 +199,24 @@ func (r *Runner) Close() {
 	}
 }
 
-// Ends returns a channel that receives the name of each agent whose main process exits
-// unexpectedly. Call [Runner.Ended] for the details.
-func (r *Runner) Ends() <-chan string { return r.exits }
+// Exits returns a channel that receives the name of each agent whose main process exits
+// unexpectedly. Call [Runner.TakeExit] for the details.
+func (r *Runner) Exits() <-chan string { return r.exits }
 
-// Ended returns and clears the record of an agent's unexpected exit. It returns nil if there was
-// none, or if [Runner.Bring] has started or stopped the agent since.
-func (r *Runner) Ended(name string) *End { return r.find(name).exit.Swap(nil) }
+// TakeExit returns and clears the record of an agent's unexpected exit. It returns nil if there was
+// none, or if [Runner.Apply] has started or stopped the agent since.
+func (r *Runner) TakeExit(name string) *Exit { return r.find(name).exit.Swap(nil) }
 
-// Runs reports whether the agent has processes and no unexpected exit is waiting to be collected
-// with [Runner.Ended].
-func (r *Runner) Runs(name string) bool {
+// Running reports whether the agent has processes and no unexpected exit is waiting to be collected
+// with [Runner.TakeExit].
+func (r *Runner) Running(name string) bool {
 	a := r.find(name)
 	return a.current.Load() != nil && a.exit.Load() == nil
 }
 
-// Looks reports whether the last call of [Runner.Bring] gave the agent a command to run. Health
-// checks ([Runner.Look]) apply only to such agents.
-func (r *Runner) Looks(name string) bool {
+// HasCommand reports whether the last call of [Runner.Apply] gave the agent a command to run. Health
+// checks ([Runner.Check]) apply only to such agents.
+func (r *Runner) HasCommand(name string) bool {
 	p := r.find(name).program.Load()
 	return p != nil && p.Command != nil
 }
@@ -247,7 +247,7 @@ func (r *Runner) newAgent(name string) *agent {
 	return &agent{name: name, output: output{file: filepath.Join(r.Dir, logsDir, name+".log")}}
 }
 
-// Assets returns the cache of an agent's files and secrets. [Runner.Bring] starts an agent only if
+// Assets returns the cache of an agent's files and secrets. [Runner.Apply] starts an agent only if
 // the cache holds those of its config.
 func (r *Runner) Assets(name string) assets.Cache {
 	return assets.CacheOf(r.Dir, name, r.workDir(name), &r.digests)
@@ -266,7 +266,7 @@ func (r *Runner) lock(name string) *agent {
 }
 
 // Forget frees the memory held for an agent as soon as it has no processes. Its files are retained.
-// Destroying an agent also forgets it. Forget must not overlap a [Runner.Bring] of the same agent.
+// Destroying an agent also forgets it. Forget must not overlap a [Runner.Apply] of the same agent.
 func (r *Runner) Forget(name string) {
 	a := r.find(name)
 	a.forgotten.Store(true)
@@ -294,7 +294,7 @@ func (r *Runner) stateFile(name string) string { return filepath.Join(r.Dir, sta
 
 // programFor returns the program to run for o, the argument of Bring. In demo mode, it substitutes
 // the placeholder for a missing command, for up to maxDemoAgents agents.
-func (r *Runner) programFor(o Order) (program, error) {
+func (r *Runner) programFor(o Request) (program, error) {
 	p, err := parse(o.Config)
 	if !r.Configs {
 		p, err = program{hash: p.hash, textHash: p.textHash}, nil // ignore the config, but keep its hashes

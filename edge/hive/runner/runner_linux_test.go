@@ -48,7 +48,7 @@ func (r *rig) must(err error) {
 	}
 }
 
-func (r *rig) open(dir string) (found []Found) {
+func (r *rig) open(dir string) (found []Adopted) {
 	var err error
 	r.Runner, found, err = Open(Options{Hive: "h1", Dir: dir, Configs: true, Log: slog.New(slog.DiscardHandler)})
 	r.must(err)
@@ -57,7 +57,7 @@ func (r *rig) open(dir string) (found []Found) {
 
 // tryApply applies a state and config to the agent and returns the error.
 func (r *rig) tryApply(state wire.State, config string) error {
-	return r.Bring(r.t.Context(), Order{Agent: "a", State: state, Config: config, Revision: 7})
+	return r.Apply(r.t.Context(), Request{Agent: "a", State: state, Config: config, Revision: 7})
 }
 
 // apply applies a state and config, and returns the agent's main process, or zero if it has none.
@@ -103,15 +103,15 @@ func (r *rig) child() process.ID {
 // waitForExit waits for the agent to exit and returns the reason.
 func (r *rig) waitForExit() string {
 	r.t.Helper()
-	var end *End
-	r.eventually("the exit is reported", func() bool { end = r.Ended("a"); return end != nil })
+	var end *Exit
+	r.eventually("the exit is reported", func() bool { end = r.TakeExit("a"); return end != nil })
 	return end.Why
 }
 
 // checkHealth runs a health check and returns "passed", "failed" or "inconclusive".
 func (r *rig) checkHealth(state wire.State) string {
-	err := r.Look(r.t.Context(), "a", state)
-	if _, failed := errors.AsType[hook.No](err); failed {
+	err := r.Check(r.t.Context(), "a", state)
+	if _, failed := errors.AsType[hook.CheckFailure](err); failed {
 		return "failed"
 	} else if err != nil {
 		return "inconclusive"
@@ -147,13 +147,13 @@ func TestBring_TakesTheWholeSessionThroughItsStates(t *testing.T) {
 	if r.checkHealth(wire.Paused) != "failed" || r.checkHealth(wire.Up) != "failed" {
 		t.Error("half frozen passes for a state")
 	}
-	r.must(r.Bring(t.Context(), Order{Agent: "a", State: wire.Up, Config: config, Unwell: true}))
+	r.must(r.Apply(t.Context(), Request{Agent: "a", State: wire.Up, Config: config, Unwell: true}))
 	if first.Gone() || r.checkHealth(wire.Up) != "passed" {
 		t.Error("it was not woken as it was")
 	}
 	r.apply(wire.Paused, config)
 	r.apply(wire.Offline, config)
-	if r.waitForFile("told"); !first.Gone() || !child.Gone() || r.Ended("a") != nil {
+	if r.waitForFile("told"); !first.Gone() || !child.Gone() || r.TakeExit("a") != nil {
 		t.Error("offline leaves something, or counts as an end")
 	}
 	named := t.TempDir()
@@ -179,7 +179,7 @@ func TestBring_ReplacesTheProcessOnlyWhereItMust(t *testing.T) {
 	if !first.Gone() || second.Gone() {
 		t.Error("another config does not restart it")
 	}
-	if r.apply(wire.Up, `{"version":2}`); !second.Gone() || r.Looks("a") || r.Runs("a") {
+	if r.apply(wire.Up, `{"version":2}`); !second.Gone() || r.HasCommand("a") || r.Running("a") {
 		t.Error("something runs without a command")
 	}
 }
@@ -209,11 +209,11 @@ func TestBring_SaysWhatCannotBeRun(t *testing.T) {
 		script(sleeps, `"dir":"/no/where"`): "/no/where", script(sleeps, `"dir":"here"`): "absolute", script(sleeps, `"env":{"A":[]}`): "config.env",
 		script(sleeps, `"env":{"A=":""}`): "config.env", script(sleeps, `"check":{"htp":""}`): "config.check", script(sleeps, `"check":{"http":":80"}`): "config.check",
 	} {
-		if err := r.tryApply(wire.Up, config); err == nil || !strings.Contains(err.Error(), want) || r.Runs("a") {
+		if err := r.tryApply(wire.Up, config); err == nil || !strings.Contains(err.Error(), want) || r.Running("a") {
 			t.Errorf("%s: %v, want %q", config, err, want)
 		}
 	}
-	if err := r.Bring(t.Context(), Order{Agent: "..", State: wire.Destroyed}); !errors.Is(err, errInvalidName) {
+	if err := r.Apply(t.Context(), Request{Agent: "..", State: wire.Destroyed}); !errors.Is(err, errInvalidName) {
 		t.Errorf("a name that leads out of its folder: %v", err)
 	}
 }
@@ -223,7 +223,7 @@ func TestEnd_IsToldAndWhatIsLeftIsStopped(t *testing.T) {
 	r := newRig(t)
 	first, child := r.apply(wire.Up, script(`printf 'one\n\033two\377\n\n'; env -u `+process.AgentMarkVar+` `+family)), r.child()
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
-	if name, why := <-r.Ends(), r.waitForExit(); name != "a" || why != "signal: killed (SIGKILL): two" {
+	if name, why := <-r.Exits(), r.waitForExit(); name != "a" || why != "signal: killed (SIGKILL): two" {
 		t.Errorf("%s: %q", name, why)
 	}
 	r.eventually("what is left ends, though it has no mark", child.Gone)
@@ -246,7 +246,7 @@ func TestOpen_FindsAgentsAgain(t *testing.T) {
 	r.Close()
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
 	process.Reap(first.PID)
-	if found := r.open(r.Dir); found[0] != (Found{Agent: "a", Revision: 7}) || r.waitForExit() != "ended: hello" {
+	if found := r.open(r.Dir); found[0] != (Adopted{Agent: "a", Revision: 7}) || r.waitForExit() != "ended: hello" {
 		t.Errorf("it ended meanwhile: %+v", found)
 	}
 	r.eventually("what is left is found by its mark", child.Gone)
@@ -287,7 +287,7 @@ func TestStop_GoesOnUnderTheNextProcess(t *testing.T) {
 	r.waitForFile("ready")
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if r.Bring(ended, Order{Agent: "a", State: wire.Offline}) == nil {
+	if r.Apply(ended, Request{Agent: "a", State: wire.Offline}) == nil {
 		t.Fatal("a stop that broke off counts as done")
 	}
 	r.waitForFile("told")
@@ -307,7 +307,7 @@ func TestFullDisk_HindersNoStopAndStartsNothingUnnoted(t *testing.T) {
 		t.Error("it is not stopped")
 	}
 	err := r.tryApply(wire.Up, script("echo >began"))
-	if _, absent := os.Stat(r.workDir("a") + "/began"); !errors.Is(err, syscall.ENOSPC) || absent == nil || r.Runs("a") {
+	if _, absent := os.Stat(r.workDir("a") + "/began"); !errors.Is(err, syscall.ENOSPC) || absent == nil || r.Running("a") {
 		t.Errorf("%v, %v", err, absent)
 	}
 }
@@ -356,8 +356,8 @@ func TestLook_AsksTheCheck(t *testing.T) {
 	for _, check := range []string{at("/hangs"), script(sleeps)} {
 		r.apply(wire.Up, script(sleeps, `"check":`+check))
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		err := r.Look(ctx, "a", wire.Up)
-		if _, no := errors.AsType[hook.No](err); no || err == nil {
+		err := r.Check(ctx, "a", wire.Up)
+		if _, no := errors.AsType[hook.CheckFailure](err); no || err == nil {
 			t.Errorf("%s hangs: %v", check, err)
 		}
 		cancel()

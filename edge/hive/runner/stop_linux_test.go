@@ -29,7 +29,7 @@ func (r *rig) interrupted(state wire.State, config string) {
 	r.t.Helper()
 	ctx, cancel := context.WithCancel(r.t.Context())
 	cancel()
-	if r.Bring(ctx, Order{Agent: "a", State: state, Config: config}) == nil {
+	if r.Apply(ctx, Request{Agent: "a", State: state, Config: config}) == nil {
 		r.t.Fatal("the stop did not wait")
 	}
 }
@@ -48,7 +48,7 @@ func TestStop_WaitsForASlowExit(t *testing.T) {
 		"adopted":                    {patient, func(r *rig) { reopen(r); r.apply(wire.Offline, "") }},
 		"hive restarts meanwhile":    {patient, func(r *rig) { r.interrupted(wire.Offline, ""); reopen(r); r.apply(wire.Offline, "") }},
 		"failed checks": {patient, func(r *rig) {
-			r.must(r.Bring(r.t.Context(), Order{Agent: "a", State: wire.Up, Config: script(savesSlowly, patient), Unwell: true}))
+			r.must(r.Apply(r.t.Context(), Request{Agent: "a", State: wire.Up, Config: script(savesSlowly, patient), Unwell: true}))
 			r.agent("a").current.Load().Leader.Signal(syscall.SIGKILL) // the new process
 		}},
 		"state file is lost": {patient, func(r *rig) {

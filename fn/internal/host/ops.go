@@ -48,7 +48,7 @@ func (h *host) change(ctx context.Context, op *core.Op, r core.Request, respond 
 		r.Origin.Note = &out.Reply
 	}
 	var hasActions atomic.Bool // a request that times out is answered while decide may still run
-	decide := func(record *core.Record, _ store.Position) (v store.Verdict, err error) {
+	decide := func(record *core.Record, _ store.Position) (v store.Decision, err error) {
 		if out, err = op.Run(h.def, in, *record, r.Body); err != nil {
 			return v, err
 		} else if limit := h.bus.MaxValue() - idempotencyOverhead; len(out.Reply) > limit {
@@ -73,12 +73,12 @@ func (h *host) change(ctx context.Context, op *core.Op, r core.Request, respond 
 const idempotencyOverhead = 256
 
 // apply sets record to the outcome of a handler, and returns what to write.
-func (h *host) apply(record *core.Record, in core.Input, out core.Outcome, trace string) store.Verdict {
+func (h *host) apply(record *core.Record, in core.Input, out core.Outcome, trace string) store.Decision {
 	if !out.Changed {
-		return store.Verdict{}
+		return store.Decision{}
 	}
 	*record = out.Record
-	v := store.Verdict{Changed: true, Removed: out.Deleted}
+	v := store.Decision{Changed: true, Removed: out.Deleted}
 	if len(out.Messages) > 0 {
 		v.With = append(v.With, outboxEntry(out.Messages, trace))
 	}

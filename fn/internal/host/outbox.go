@@ -60,7 +60,7 @@ func (h *host) writeRevision(ctx context.Context, entries []store.Entry) (uint64
 	defer cancel()
 	revision, err := h.bucket.Write(ctx, entries)
 	if _, isFinal := errors.AsType[*wire.Error](err); err != nil && !isFinal {
-		return 0, server.Refuses("bucket "+h.bucket.Bucket(), err)
+		return 0, server.AsUnavailable("bucket "+h.bucket.Bucket(), err)
 	} else if err == nil {
 		h.wrote(revision)
 	}
@@ -139,13 +139,13 @@ func (h *host) publish(ctx context.Context, m core.Message) error {
 			h.log.Warn("dead-lettered", "subject", msg.Subject, "code", m.Failure.Code, "message", m.Failure.Message)
 		}
 		return nil
-	case m.Failure == nil && link.Refused(msg.Subject, began):
+	case m.Failure == nil && link.DeniedPublish(msg.Subject, began):
 		target := m.Queue + "." + m.Op
 		return h.publish(ctx, h.failedSend(m, wire.Errorf(wire.Unavailable, "the function's NATS user may not send to %s; grant that with --sends %[1]s", target)))
 	case m.Failure == nil && errors.Is(err, nats.ErrMaxPayload):
 		return h.publish(ctx, h.failedSend(m, store.TooLarge("the message", len(msg.Data), h.bus.MaxValue())))
 	}
-	return server.Refuses("subject "+msg.Subject, err)
+	return server.AsUnavailable("subject "+msg.Subject, err)
 }
 
 // natsMessage returns m as a CloudEvent.

@@ -26,7 +26,7 @@ func (h *host) askRegistry(ctx context.Context, subject string, body, reply any)
 	err := h.bus.Ask(ctx, subject, body, reply)
 	if _, isReply := errors.AsType[*wire.Error](err); err == nil || isReply {
 		return err
-	} else if h.bus.Account().Link().Refused(subject, began) {
+	} else if h.bus.Account().Link().DeniedPublish(subject, began) {
 		return wire.Errorf(wire.Unavailable, "this NATS user may not publish to %s; %s", subject, h.userAdvice())
 	}
 	return wire.Errorf(wire.Unavailable, "the registry does not reply; start muster up, muster server or muster serve of this release").Because(err)
@@ -123,7 +123,7 @@ func (r *reporter) send(ctx context.Context, report custom.Report) {
 	if err := r.askRegistry(ctx, custom.ReportSubject(r.def.Name), report, nil); err != nil {
 		failure = wire.AsError(err)
 	} else if report.New {
-		r.bus.Account().Look() // find the new streams without waiting for the next poll
+		r.bus.Account().Poll() // find the new streams without waiting for the next poll
 	}
 	r.lastErr.Store(failure)
 }

@@ -82,7 +82,7 @@ func (t *timers) runOp(ctx context.Context, stored wire.Revision, timer core.Tim
 	}
 	in := core.Input{Key: key, ID: nuid.Next(), Time: t.now(), Hops: timer.Hops}
 	origin, runs := store.Origin{By: byTimer + name, Cause: timer.ID, Hops: timer.Hops}, 0
-	result, err := t.records.UpdateAlone(ctx, key, origin, func(record *core.Record, _ store.Position) (v store.Verdict, err error) {
+	result, err := t.records.UpdateAlone(ctx, key, origin, func(record *core.Record, _ store.Position) (v store.Decision, err error) {
 		// A conflict may have been on the timer, in which case no further attempt could succeed.
 		if runs++; runs > 1 {
 			if current, err := store.Read(ctx, t.bucket, stored.Key); err != nil || current.Revision != stored.Revision {

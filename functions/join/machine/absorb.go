@@ -7,7 +7,7 @@ import (
 	"muster/wire"
 )
 
-// Absorb applies the replies of a rack's sleds (servers) to its record r, advances the state, and
+// ApplyReplies applies the replies of a rack's sleds (servers) to its record r, advances the state, and
 // reports whether r changed. The replies belong to one round of requests, which Plan returned for
 // base, an earlier copy of the record. If r is newer than base, concurrent changes are preserved
 // and obsolete replies are ignored.
@@ -19,7 +19,7 @@ import (
 //
 // In state Committing, ids must hold one unused sled ID per peer. age is how long the same requests
 // have been retried without a change to the record.
-func Absorb(base, r *Record, answers []Answer, now time.Time, ids []string, age time.Duration) bool {
+func ApplyReplies(base, r *Record, answers []SledReply, now time.Time, ids []string, age time.Duration) bool {
 	before := r.Clone()
 	if r.Resetting || r.RackID != base.RackID || r.Epoch != base.Epoch || !slices.Equal(r.Peers, base.Peers) {
 		return false
@@ -147,7 +147,7 @@ func (r *Record) mergeAcks(earlier, current []wire.Baseboard) (acked []wire.Base
 
 // collectAcks calls mergeAcks with the successful replies to op. It drops the earlier ack of any
 // sled that reports having lost its state.
-func (r *Record) collectAcks(earlier []wire.Baseboard, answers []Answer, op string) (acked []wire.Baseboard, all bool) {
+func (r *Record) collectAcks(earlier []wire.Baseboard, answers []SledReply, op string) (acked []wire.Baseboard, all bool) {
 	var current, lost []wire.Baseboard
 	for _, a := range answers {
 		switch {
@@ -163,7 +163,7 @@ func (r *Record) collectAcks(earlier []wire.Baseboard, answers []Answer, op stri
 
 // applyCommitReplies records which peers committed the epoch. Once all have, it assigns each new
 // member a permanent ID from ids and a subnet.
-func (r *Record) applyCommitReplies(answers []Answer, ids []string) {
+func (r *Record) applyCommitReplies(answers []SledReply, ids []string) {
 	var all bool
 	if r.Committed, all = r.collectAcks(r.Committed, answers, wire.SledCommit); !all || len(ids) < len(r.Peers) {
 		return
@@ -176,8 +176,10 @@ func (r *Record) applyCommitReplies(answers []Answer, ids []string) {
 // restartIfShareLost starts a new epoch with the same peers if a peer lost its key share between
 // prepare and commit, because that peer can never commit the current epoch. It does nothing until
 // enough other peers have committed the current epoch to keep its secret recoverable.
-func (r *Record) restartIfShareLost(answers []Answer) {
-	lost := func(a Answer) bool { return a.Op == wire.SledCommit && a.Err != nil && a.Err.Code == wire.NotPrepared }
+func (r *Record) restartIfShareLost(answers []SledReply) {
+	lost := func(a SledReply) bool {
+		return a.Op == wire.SledCommit && a.Err != nil && a.Err.Code == wire.NotPrepared
+	}
 	if r.State != Committing || !r.canSupersedeEpoch() || !slices.ContainsFunc(answers, lost) {
 		return
 	}
@@ -193,7 +195,7 @@ func (r *Record) restartIfShareLost(answers []Answer) {
 // is set during the second round. As an exception, the state also advances once age reaches
 // silentSledTimeout if every sled wrote the config earlier, enough of them acked in this round, and
 // the rest merely did not reply.
-func (r *Record) applyNetworkReplies(base *Record, answers []Answer, age time.Duration) {
+func (r *Record) applyNetworkReplies(base *Record, answers []SledReply, age time.Duration) {
 	network, all := r.collectAcks(r.Network, answers, wire.SledNetwork)
 	r.updateLost(answers)
 	switch {
@@ -209,7 +211,7 @@ func (r *Record) applyNetworkReplies(base *Record, answers []Answer, age time.Du
 
 // applyStartReplies records which sled agents started and why the others did not, and advances the
 // state once all have started.
-func (r *Record) applyStartReplies(answers []Answer) {
+func (r *Record) applyStartReplies(answers []SledReply) {
 	all := true
 	for i := range r.Sleds {
 		s := &r.Sleds[i]

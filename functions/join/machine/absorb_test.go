@@ -13,30 +13,30 @@ import (
 func TestAbsorb_WritesProblemsNowAndThen(t *testing.T) {
 	a, b, c := wire.Baseboard{PartNumber: "p", SerialNumber: "a"}, wire.Baseboard{PartNumber: "p", SerialNumber: "b"}, wire.Baseboard{PartNumber: "p", SerialNumber: "c"}
 	words := 0
-	fails := func(who wire.Baseboard) Answer {
+	fails := func(who wire.Baseboard) SledReply {
 		words++
-		return Answer{From: who, Op: wire.SledStart, Err: wire.Errorf(wire.Internal, "failure %d", words)}
+		return SledReply{From: who, Op: wire.SledStart, Err: wire.Errorf(wire.Internal, "failure %d", words)}
 	}
-	acks := func(who wire.Baseboard) Answer { return Answer{From: who, Op: wire.SledStart} }
+	acks := func(who wire.Baseboard) SledReply { return SledReply{From: who, Op: wire.SledStart} }
 	r := &Record{State: StartingAgents, Peers: []wire.Baseboard{a, b, c}, Sleds: []Sled{{Baseboard: a}, {Baseboard: b}, {Baseboard: c}}}
 	for i, x := range []struct {
 		age     time.Duration
-		answers []Answer
+		answers []SledReply
 		written bool
 	}{
-		{0, []Answer{fails(a)}, false},
-		{newProblemDelay - 1, []Answer{fails(a)}, false},
-		{newProblemDelay, []Answer{fails(a)}, true},
-		{newProblemDelay, []Answer{fails(a)}, false},          // other words
-		{0, []Answer{fails(a), fails(b)}, false},              // another sled, too
-		{newProblemDelay, []Answer{fails(a), fails(b)}, true}, //
-		{problemTextDelay - 1, []Answer{fails(b), fails(a)}, false},
-		{problemTextDelay, []Answer{fails(a), fails(b)}, true},
-		{0, []Answer{fails(a), fails(b), acks(c)}, true}, // progress
-		{0, []Answer{fails(a), acks(b)}, true},
+		{0, []SledReply{fails(a)}, false},
+		{newProblemDelay - 1, []SledReply{fails(a)}, false},
+		{newProblemDelay, []SledReply{fails(a)}, true},
+		{newProblemDelay, []SledReply{fails(a)}, false},          // other words
+		{0, []SledReply{fails(a), fails(b)}, false},              // another sled, too
+		{newProblemDelay, []SledReply{fails(a), fails(b)}, true}, //
+		{problemTextDelay - 1, []SledReply{fails(b), fails(a)}, false},
+		{problemTextDelay, []SledReply{fails(a), fails(b)}, true},
+		{0, []SledReply{fails(a), fails(b), acks(c)}, true}, // progress
+		{0, []SledReply{fails(a), acks(b)}, true},
 	} {
 		before := string(encodeRecord(r))
-		changed := Absorb(r.Clone(), r, x.answers, time.Time{}, nil, x.age)
+		changed := ApplyReplies(r.Clone(), r, x.answers, time.Time{}, nil, x.age)
 		if changed != x.written {
 			t.Errorf("%d: written %t, want %t: %s", i, changed, x.written, encodeRecord(r))
 		}
@@ -62,18 +62,18 @@ var clocks = map[string]func(d time.Duration) time.Time{
 func TestAbsorb_ReplacesACoordinatorThatIsOfNoUse(t *testing.T) {
 	peers := []wire.Baseboard{{PartNumber: "p", SerialNumber: "a"}, {PartNumber: "p", SerialNumber: "b"}, {PartNumber: "p", SerialNumber: "c"}}
 	for name, x := range map[string]struct {
-		answer   Answer
+		answer   SledReply
 		replaced bool
 	}{
-		"silent":           {Silent(Ask{To: peers[0], Op: wire.SledCoordinatorStatus}), true},
-		"garbage":          {Answer{Err: wire.Errorf(wire.Internal, "a reply that cannot be read was answered")}, true},
-		"an unknown code":  {Answer{Err: wire.Errorf("NoSuchCode", "")}, true},
-		"of another epoch": {Answer{Status: &quorum.CoordinatorStatus{Config: quorum.Configuration{RackID: "r", Epoch: 1}}}, true},
-		"no configuration": {Answer{Status: &quorum.CoordinatorStatus{Config: quorum.Configuration{RackID: "r", Epoch: 2}}}, true},
-		"it hangs":         {Answer{Err: wire.Errorf(wire.DeadlineExceeded, "")}, true},
-		"it hangs at once": {Answer{Op: wire.SledReconfigure, Err: wire.Errorf(wire.DeadlineExceeded, "")}, true},
-		"it is busy":       {Answer{Err: wire.Errorf(wire.Busy, "")}, false},
-		"it is recovering": {Answer{Err: wire.Errorf(wire.Busy, "the secret is being recovered")}, false},
+		"silent":           {Silent(SledRequest{To: peers[0], Op: wire.SledCoordinatorStatus}), true},
+		"garbage":          {SledReply{Err: wire.Errorf(wire.Internal, "a reply that cannot be read was answered")}, true},
+		"an unknown code":  {SledReply{Err: wire.Errorf("NoSuchCode", "")}, true},
+		"of another epoch": {SledReply{Status: &quorum.CoordinatorStatus{Config: quorum.Configuration{RackID: "r", Epoch: 1}}}, true},
+		"no configuration": {SledReply{Status: &quorum.CoordinatorStatus{Config: quorum.Configuration{RackID: "r", Epoch: 2}}}, true},
+		"it hangs":         {SledReply{Err: wire.Errorf(wire.DeadlineExceeded, "")}, true},
+		"it hangs at once": {SledReply{Op: wire.SledReconfigure, Err: wire.Errorf(wire.DeadlineExceeded, "")}, true},
+		"it is busy":       {SledReply{Err: wire.Errorf(wire.Busy, "")}, false},
+		"it is recovering": {SledReply{Err: wire.Errorf(wire.Busy, "the secret is being recovered")}, false},
 	} {
 		for step, clock := range clocks {
 			t.Run(name+", "+step, func(t *testing.T) {
@@ -81,7 +81,7 @@ func TestAbsorb_ReplacesACoordinatorThatIsOfNoUse(t *testing.T) {
 				r := &Record{State: Reconfiguring, RackID: "r", Epoch: 2, Peers: peers, Coordinator: &peers[0], Told: true}
 				replaced := time.Duration(-1)
 				for d := time.Duration(0); d < 2*coordinatorTimeout && replaced < 0; d += time.Second {
-					Absorb(r.Clone(), r, []Answer{x.answer}, clock(d), nil, d)
+					ApplyReplies(r.Clone(), r, []SledReply{x.answer}, clock(d), nil, d)
 					if r.State == Starting {
 						replaced = d
 					}
@@ -102,7 +102,7 @@ func TestAbsorb_NoEpochIsLeft(t *testing.T) {
 	a := wire.Baseboard{PartNumber: "p", SerialNumber: "a"}
 	r := &Record{State: Starting, RackID: "r", Peers: []wire.Baseboard{a}}
 	id := &wire.Identity{Baseboard: a, RackID: new("r"), PreparedEpoch: new(uint64(quorum.MaxEpoch))}
-	Absorb(r.Clone(), r, []Answer{{From: a, Op: wire.SledIdentity, Identity: id}}, time.Time{}, nil, newProblemDelay)
+	ApplyReplies(r.Clone(), r, []SledReply{{From: a, Op: wire.SledIdentity, Identity: id}}, time.Time{}, nil, newProblemDelay)
 	if r.State != Starting || len(r.Problems) != 1 {
 		t.Errorf("it does not say why it stands still: %s", encodeRecord(r))
 	}

@@ -27,7 +27,7 @@ type Adoption struct {
 	base    *Record               // the snapshot
 	own     *Record               // base, or the start of a new record if base is not that of this rack ID
 	config  *quorum.Configuration // of the adopted epoch
-	answers []Answer              // the successful replies
+	answers []SledReply           // the successful replies
 }
 
 // Adopt decides which epoch and network config the rack with ids.RackID continues with.
@@ -35,7 +35,7 @@ type Adoption struct {
 // The newest epoch that a sled or the record knows as committed wins, provided that a threshold of
 // its members report the same configuration. Otherwise Adopt fails, because going on with an older
 // epoch loses a secret. With force it takes the highest epoch that a threshold report.
-func Adopt(base *Record, ids Fresh, answers []Answer, force bool) (*Adoption, error) {
+func Adopt(base *Record, ids Fresh, answers []SledReply, force bool) (*Adoption, error) {
 	a := &Adoption{base: base, own: base}
 	if base.RackID != ids.RackID {
 		if base.Epoch != 0 && !base.dissolved(answers) {
@@ -43,7 +43,7 @@ func Adopt(base *Record, ids Fresh, answers []Answer, force bool) (*Adoption, er
 		}
 		a.own = &Record{Kind: cmp.Or(base.Kind, ByJoin), ID: cmp.Or(base.ID, ids.ID), RackID: ids.RackID}
 	}
-	a.answers = slices.DeleteFunc(slices.Clone(answers), func(s Answer) bool { return s.State == nil })
+	a.answers = slices.DeleteFunc(slices.Clone(answers), func(s SledReply) bool { return s.State == nil })
 	if err := a.chooseEpoch(force); err != nil {
 		return nil, err
 	}
@@ -61,7 +61,7 @@ func Adopt(base *Record, ids Fresh, answers []Answer, force bool) (*Adoption, er
 
 // dissolved reports whether so many members have left the rack that the others, silent ones included,
 // cannot recover its secret. Its record can then be replaced.
-func (r *Record) dissolved(answers []Answer) bool {
+func (r *Record) dissolved(answers []SledReply) bool {
 	h := r.classifyHolders(answers)
 	return len(r.committedMembers())-len(h.lost) < h.threshold
 }
@@ -94,7 +94,7 @@ func (a *Adoption) members() []*quorum.RackState {
 // silent returns the given sleds that did not reply.
 func (a *Adoption) silent(sleds []wire.Baseboard) []wire.Baseboard {
 	return slices.DeleteFunc(sleds, func(b wire.Baseboard) bool {
-		return slices.ContainsFunc(a.answers, func(s Answer) bool { return s.From == b })
+		return slices.ContainsFunc(a.answers, func(s SledReply) bool { return s.From == b })
 	})
 }
 
@@ -130,7 +130,7 @@ func (a *Adoption) chooseEpoch(force bool) error {
 		return nil
 	}
 	if missing == nil {
-		missing = a.silent(a.own.Concerned())
+		missing = a.silent(a.own.Participants())
 	}
 	return errTooFewToAdopt(missing, force || newest == 0)
 }
@@ -166,7 +166,7 @@ func errTooFewToAdopt(silent []wire.Baseboard, final bool) error {
 // chooseNetwork trusts a single member, because a config reaches a sled without a trial only after
 // it was confirmed.
 func (a *Adoption) chooseNetwork() {
-	a.Highest = a.base.Highest()
+	a.Highest = a.base.HighestGeneration()
 	for _, s := range a.members() {
 		a.Highest = max(a.Highest, s.Identity.ConfirmedGeneration, s.Identity.TriedGeneration)
 		switch n := s.Network; {
@@ -299,11 +299,11 @@ func (c recommit) Headers() map[string]string {
 // Commits returns the requests that make the adopted epoch the last committed one on every sled
 // that holds a share of it, or has committed a higher one. They are sent after Apply's result is
 // stored.
-func (a *Adoption) Commits() (asks []Ask) {
+func (a *Adoption) Commits() (asks []SledRequest) {
 	holders := a.holders(a.config)
 	for _, s := range a.states() {
 		if last := epochOrZero(s.Identity.CommittedEpoch); last > a.config.Epoch || last < a.config.Epoch && slices.Contains(holders, s) {
-			asks = append(asks, Ask{s.Identity.Baseboard, wire.SledCommit, recommit{quorum.Commit{RackID: a.own.RackID, Epoch: a.config.Epoch}, last}})
+			asks = append(asks, SledRequest{s.Identity.Baseboard, wire.SledCommit, recommit{quorum.Commit{RackID: a.own.RackID, Epoch: a.config.Epoch}, last}})
 		}
 	}
 	return asks

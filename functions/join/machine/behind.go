@@ -28,10 +28,10 @@ func (r *Record) aheadBy(id *wire.Identity) string {
 		return fmt.Sprintf("has committed epoch %d, which the record lacks", committed)
 	case known != 0 && epochOrZero(id.PreparedEpoch) > r.Epoch:
 		return fmt.Sprintf("has prepared epoch %d, which the record lacks", *id.PreparedEpoch)
-	case !slices.Contains(r.Concerned(), b) || slices.Contains(r.rejoiningPeers(), b):
+	case !slices.Contains(r.Participants(), b) || slices.Contains(r.rejoiningPeers(), b):
 	case id.ConfirmedGeneration > r.Accepted:
 		return fmt.Sprintf("has network config %d, but the record has %d", id.ConfirmedGeneration, r.Accepted)
-	case tried > r.Highest():
+	case tried > r.HighestGeneration():
 		return fmt.Sprintf("has had network config %d, which the record lacks", tried)
 	case id.SledID != "" && (member >= 0 && r.Sleds[member].ID != id.SledID || member < 0 && committed == known):
 		return "has a sled ID that the record lacks"
@@ -40,7 +40,7 @@ func (r *Record) aheadBy(id *wire.Identity) string {
 }
 
 // Behind returns a RecordBehind error if any of the identities in answers is ahead of r.
-func (r *Record) Behind(answers []Answer) error {
+func (r *Record) Behind(answers []SledReply) error {
 	for _, a := range answers {
 		if a.Identity == nil {
 			continue

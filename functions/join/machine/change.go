@@ -56,9 +56,9 @@ func (r *Record) finalState() State {
 	return Completed
 }
 
-// Shown returns the externally visible state of the rack. It differs from r.State during a change
+// VisibleState returns the externally visible state of the rack. It differs from r.State during a change
 // and while Completing is true.
-func (r *Record) Shown() State {
+func (r *Record) VisibleState() State {
 	if r.Change != nil {
 		return r.finalState()
 	}
@@ -78,10 +78,10 @@ func (r *Record) Completing() bool {
 }
 
 // Joined reports whether the rack is completed or initialized.
-func (r *Record) Joined() bool { return r.Shown() == r.finalState() }
+func (r *Record) Joined() bool { return r.VisibleState() == r.finalState() }
 
-// Doing returns "kind:state" of the change in progress, or "" if there is none.
-func (r *Record) Doing() string {
+// ChangeInProgress returns "kind:state" of the change in progress, or "" if there is none.
+func (r *Record) ChangeInProgress() string {
 	if r.Change == nil {
 		return ""
 	}
@@ -129,7 +129,7 @@ func (r *Record) beginChange(c Change, state State) {
 // with the original members counts as canceled, unless that was its purpose.
 func (r *Record) endChange(outcome string, now time.Time) {
 	// InForce is the generation on trial, if any, and otherwise r.Accepted.
-	last := &wire.RackChanged{Kind: r.Change.Kind, Outcome: outcome, Generation: r.InForce(), Time: now.UTC()}
+	last := &wire.RackChanged{Kind: r.Change.Kind, Outcome: outcome, Generation: r.CurrentGeneration(), Time: now.UTC()}
 	if r.isChanging(wire.ChangeMembers) {
 		last.Added, last.Removed = subtract(r.Peers, r.Change.Former), subtract(r.Change.Former, r.Peers)
 		if len(last.Added)+len(last.Removed) == 0 && !r.Change.Reshare {
@@ -142,7 +142,7 @@ func (r *Record) endChange(outcome string, now time.Time) {
 // planChange returns the requests to send to sleds during a change: those of a join in the same
 // state, with adjustments. A peer that was removed earlier must erase its old state before anything
 // else happens. unchangedFor is how long the record has been unchanged.
-func (r *Record) planChange(unchangedFor time.Duration) []Ask {
+func (r *Record) planChange(unchangedFor time.Duration) []SledRequest {
 	asks := r.planState(unchangedFor)
 	switch rejoining := r.rejoiningPeers(); {
 	case len(rejoining) > 0:
@@ -165,7 +165,7 @@ func (r *Record) planChange(unchangedFor time.Duration) []Ask {
 // applyChangeNetworkReplies records in r.Network which peers wrote the network config, the last
 // step of every change. Once all have, the change ends or, if the config is on trial, waits for
 // confirmation.
-func (r *Record) applyChangeNetworkReplies(answers []Answer, now time.Time) {
+func (r *Record) applyChangeNetworkReplies(answers []SledReply, now time.Time) {
 	for _, a := range answers {
 		switch from := []wire.Baseboard{a.From}; {
 		case a.Err == nil:

@@ -15,7 +15,7 @@ import (
 
 var changeInvariants = []invariant{
 	{"a rack that has joined stays so", func(_ *history, before, after *Record) string {
-		if after.Shown() != before.Shown() || after.Completed != before.Completed || after.ID != before.ID || after.RackID != before.RackID {
+		if after.VisibleState() != before.VisibleState() || after.Completed != before.Completed || after.ID != before.ID || after.RackID != before.RackID {
 			return "it is another"
 		}
 		return ""
@@ -73,7 +73,7 @@ func (l *joinedChaos) operate() {
 	case "configure":
 		_, err = l.configure(l.anyConfig(), time.Duration(rapid.IntRange(0, 10).Draw(l.t, "within"))*time.Second)
 	case "confirm":
-		_, err = l.confirm(l.rec.Highest())
+		_, err = l.confirm(l.rec.HighestGeneration())
 	case "announce":
 		l.announce(l.sled())
 	}

@@ -22,7 +22,7 @@ import (
 //
 // No epoch starts while a peer belongs to another rack. That epoch could never finish, and it would
 // tie the remaining peers to this rack. Nor does one start while a peer is ahead of the record.
-func (r *Record) chooseCoordinator(answers []Answer) (problems []sledProblem) {
+func (r *Record) chooseCoordinator(answers []SledReply) (problems []sledProblem) {
 	var eligible, ineligible, responded []wire.Baseboard
 	epoch := r.Epoch
 	for _, a := range answers {
@@ -89,7 +89,7 @@ func (r *Record) inOtherRack(id *wire.Identity) bool {
 // coordinator rejects the epoch, replies that it is not coordinating it, or has timed out. It
 // returns a problem if the coordinator's status is invalid. age is how long the record has been
 // unchanged.
-func (r *Record) applyCoordinatorReply(answers []Answer, now time.Time, age time.Duration) (problems []sledProblem) {
+func (r *Record) applyCoordinatorReply(answers []SledReply, now time.Time, age time.Duration) (problems []sledProblem) {
 	for _, a := range answers {
 		if r.Coordinator == nil || a.From != *r.Coordinator || a.Op == wire.SledIdentity {
 			continue

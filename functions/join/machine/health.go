@@ -15,7 +15,7 @@ import (
 
 // Observe compares the record r, from which s was built, with the sleds' replies to identity
 // requests. A sled without an entry in answers is not judged.
-func (s *Status) Observe(r *Record, answers []Answer) {
+func (s *Status) Observe(r *Record, answers []SledReply) {
 	if err := r.Behind(answers); err != nil {
 		s.Message = wire.AsError(err).Message + "; to catch up: muster join adopt " + s.Rack
 		return // any other conclusion would rest on the outdated record
@@ -28,7 +28,7 @@ func (s *Status) Observe(r *Record, answers []Answer) {
 		return
 	}
 	holders := r.classifyHolders(answers)
-	s.Lose(r, holders.lost)
+	s.MarkLost(r, holders.lost)
 	s.Message = cmp.Or(s.Message, holders.unavailable(s.Rack))
 	for _, a := range answers {
 		switch id := a.Identity; {
@@ -43,9 +43,9 @@ func (s *Status) Observe(r *Record, answers []Answer) {
 				s.markStopped(a.From, clipText(id.HookError))
 			}
 			if !hasProblem(r.Problems, a.From) { // the driver has recorded the same error
-				s.Say([]wire.Baseboard{a.From}, clipText(id.HookError))
+				s.AddProblem([]wire.Baseboard{a.From}, clipText(id.HookError))
 			}
-		case r.Astray(id):
+		case r.HasEndedTrial(id):
 			s.explain(a.From, "has not rolled back to the confirmed network config yet; if this persists, check the sled's log")
 		case r.Joined() && !r.isChanging(wire.ChangeMembers) && r.needsNewEpoch(a):
 			s.explain(a.From, "has missed the end of a change; to repeat it: "+s.membersCommand(r))
@@ -54,7 +54,7 @@ func (s *Status) Observe(r *Record, answers []Answer) {
 }
 
 // successor returns the ID of a rack that members have joined after this one was dissolved, or "".
-func (r *Record) successor(answers []Answer) string {
+func (r *Record) successor(answers []SledReply) string {
 	for _, a := range answers {
 		// The ID comes from the sled and must be safe to paste into a shell.
 		if id := a.Identity; id != nil && r.inOtherRack(id) && id.CommittedEpoch != nil && wire.ValidName(*id.RackID) && r.dissolved(answers) {
@@ -78,7 +78,7 @@ func (h holderStatus) unavailable(rack string) string {
 func (s *Status) explain(b wire.Baseboard, problem string) {
 	i := slices.IndexFunc(s.Problems, func(p sledProblem) bool { return p.Baseboard == b })
 	if i < 0 {
-		s.Say([]wire.Baseboard{b}, problem)
+		s.AddProblem([]wire.Baseboard{b}, problem)
 		return
 	}
 	s.Problems = slices.Clone(s.Problems)
@@ -103,9 +103,9 @@ func (s *Status) membersCommand(r *Record) string {
 	return "muster join members " + s.Rack + " --trust-quorum-peers " + strings.Join(peers, ",")
 }
 
-// Lose marks the given sleds in the status as having lost their store. The problem text states
+// MarkLost marks the given sleds in the status as having lost their store. The problem text states
 // whether the rack's secret is still recoverable, and replaces any other problem of those sleds.
-func (s *Status) Lose(r *Record, lost []wire.Baseboard) {
+func (s *Status) MarkLost(r *Record, lost []wire.Baseboard) {
 	holders := r.committedMembers()
 	remaining, need := len(holders)-len(lost), quorum.Threshold(len(holders))
 	for _, b := range lost {
@@ -119,7 +119,7 @@ func (s *Status) Lose(r *Record, lost []wire.Baseboard) {
 			problem += "the secret can still be recovered. To deal new shares: " + s.membersCommand(r)
 		}
 		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), func(p sledProblem) bool { return p.Baseboard == b })
-		s.Say([]wire.Baseboard{b}, problem)
+		s.AddProblem([]wire.Baseboard{b}, problem)
 		s.markStopped(b, "the sled has lost its store")
 	}
 }

@@ -271,7 +271,7 @@ func (w *simulation) checkWrite(before, after *Record, encoded string) {
 
 // checkSent verifies that a request to a sled matches the stored record base and is not sent too
 // early.
-func (w *simulation) checkSent(base *Record, a Ask) {
+func (w *simulation) checkSent(base *Record, a SledRequest) {
 	w.t.Helper()
 	if w.restored {
 		return

@@ -14,21 +14,21 @@ import (
 // a Baseboard identifies a sled, and an Answer is a sled's reply to one request (Silent if none
 // came).
 
-// Whole reports whether the sled with the given identity still has its state: it belongs to this
+// Intact reports whether the sled with the given identity still has its state: it belongs to this
 // rack, and has committed the rack's last committed epoch or a later one. r.LastCommitted must not
 // be nil.
-func (r *Record) Whole(id *wire.Identity) bool {
+func (r *Record) Intact(id *wire.Identity) bool {
 	return r.owns(id) && id.CommittedEpoch != nil && *id.CommittedEpoch >= *r.LastCommitted
 }
 
 // reportsLostState reports whether the reply shows that the sled no longer has this rack's state.
-func (a Answer) reportsLostState() bool {
+func (a SledReply) reportsLostState() bool {
 	return a.Err != nil && (a.Err.Code == wire.NotPrepared || a.Err.Code == wire.WrongRack)
 }
 
 // updateLost updates r.Lost, the sleds that have lost their store, from the replies. A sled that
 // did not reply keeps its previous status.
-func (r *Record) updateLost(answers []Answer) {
+func (r *Record) updateLost(answers []SledReply) {
 	for _, a := range answers {
 		if !a.Silent {
 			r.Lost = subtract(r.Lost, []wire.Baseboard{a.From})
@@ -47,7 +47,7 @@ const silentSledTimeout = 20 * time.Second
 // not reply when it sends the network config one last time, to verify that they still have it. That
 // requires that all sleds wrote the desired config earlier, that none has reported a lost store or
 // an error, and that the threshold plus a safety margin acked in this round of requests.
-func (r *Record) canCompleteWithoutSilent(answers []Answer) bool {
+func (r *Record) canCompleteWithoutSilent(answers []SledReply) bool {
 	if r.Written != r.Accepted { // config versions: the last that all sleds wrote, and the desired one
 		return false
 	}

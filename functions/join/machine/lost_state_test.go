@@ -89,9 +89,9 @@ func TestComplete_WithoutASledThatIsAway(t *testing.T) {
 		}
 		r := w.rec.Clone()
 		look := func(silence bool, age time.Duration) {
-			var answers []Answer
+			var answers []SledReply
 			for _, a := range Plan(r, age) {
-				n := Answer{From: a.To, Op: a.Op}
+				n := SledReply{From: a.To, Op: a.Op}
 				switch {
 				case silence && slices.Contains(sledsNamed(x.away), a.To):
 					n = Silent(a)
@@ -100,7 +100,7 @@ func TestComplete_WithoutASledThatIsAway(t *testing.T) {
 				}
 				answers = append(answers, n)
 			}
-			Absorb(r.Clone(), r, answers, w.now, nil, age)
+			ApplyReplies(r.Clone(), r, answers, w.now, nil, age)
 		}
 		if x.lost != "" {
 			look(false, 0)
@@ -126,14 +126,14 @@ func TestOthers_TwoRacksAgreeOnWhoHasASled(t *testing.T) {
 	}
 	for i, one := range racks {
 		for _, other := range racks[i+1:] {
-			first := findOtherRacks(one, []Rival{other}, Answer{From: b}).First != ""
-			second := findOtherRacks(other, []Rival{one}, Answer{From: b}).First != ""
+			first := findOtherRacks(one, []Rival{other}, SledReply{From: b}).First != ""
+			second := findOtherRacks(other, []Rival{one}, SledReply{From: b}).First != ""
 			if first == second {
 				t.Errorf("%s and %s: %t, %t", one.Name, other.Name, first, second)
 			}
 		}
 	}
-	if got := findOtherRacks(racks[0], racks[1:], Answer{From: sledNamed("b")}); got != (otherRacks{}) {
+	if got := findOtherRacks(racks[0], racks[1:], SledReply{From: sledNamed("b")}); got != (otherRacks{}) {
 		t.Errorf("of a sled that nobody names: %+v", got)
 	}
 }
@@ -142,20 +142,20 @@ func TestOthers_TwoRacksAgreeOnWhoHasASled(t *testing.T) {
 func TestChoose_TakesNoSledOfAnother(t *testing.T) {
 	for name, id := range map[string]*wire.Identity{"free": {}, "silent": nil} {
 		r := &Record{State: Starting, RackID: "r", Peers: sledsNamed("a,b,c")}
-		answers := []Answer{{From: sledNamed("a"), Op: wire.SledIdentity, Identity: id, Others: otherRacks{First: "r9"}}}
+		answers := []SledReply{{From: sledNamed("a"), Op: wire.SledIdentity, Identity: id, Others: otherRacks{First: "r9"}}}
 		if id == nil {
 			answers[0].Silent, answers[0].Err = true, wire.Errorf(wire.Unavailable, "no answer")
 		}
 		for _, b := range sledsNamed("b,c") {
-			answers = append(answers, Answer{From: b, Op: wire.SledIdentity, Identity: &wire.Identity{}})
+			answers = append(answers, SledReply{From: b, Op: wire.SledIdentity, Identity: &wire.Identity{}})
 		}
-		Absorb(r.Clone(), r, answers, time.Time{}, nil, newProblemDelay)
+		ApplyReplies(r.Clone(), r, answers, time.Time{}, nil, newProblemDelay)
 		if r.State != Starting || len(r.Problems) != 1 || !strings.Contains(r.Problems[0].Problem, "rack r9") {
 			t.Errorf("%s: %s", name, encodeRecord(r))
 		}
 		own := "r"
-		answers[0] = Answer{From: sledNamed("a"), Op: wire.SledIdentity, Identity: &wire.Identity{RackID: &own}, Others: otherRacks{First: "r9"}}
-		if Absorb(r.Clone(), r, answers, time.Time{}, nil, newProblemDelay); r.State != Reconfiguring {
+		answers[0] = SledReply{From: sledNamed("a"), Op: wire.SledIdentity, Identity: &wire.Identity{RackID: &own}, Others: otherRacks{First: "r9"}}
+		if ApplyReplies(r.Clone(), r, answers, time.Time{}, nil, newProblemDelay); r.State != Reconfiguring {
 			t.Errorf("one that is ours already: %s", encodeRecord(r))
 		}
 	}
@@ -165,7 +165,7 @@ func TestChoose_TakesNoSledOfAnother(t *testing.T) {
 func TestForeign_AdvisesNoCommandOfASleds(t *testing.T) {
 	evil := "x'; reboot; '"
 	for id, command := range map[string]bool{"9bb7e0c4-0000": true, evil: false} {
-		p := otherRackProblem(Answer{From: sledNamed("a"), Identity: &wire.Identity{RackID: &id}})
+		p := otherRackProblem(SledReply{From: sledNamed("a"), Identity: &wire.Identity{RackID: &id}})
 		if got := strings.Contains(p.Problem, `muster call sled.913-0000019.a.reset '{"rack_id":"`+id+`"}'`); got != command {
 			t.Errorf("%q: %s", id, p.Problem)
 		}
@@ -179,11 +179,11 @@ func TestForeign_AdvisesNoCommandOfASleds(t *testing.T) {
 func TestStatus_SaysWhatALossMeans(t *testing.T) {
 	r := &Record{RackID: "r", State: Completed, LastCommitted: new(uint64(2)), Epoch: 2, Peers: sledsNamed("a,b,c,d,e,f"), Sleds: []Sled{{}}}
 	s := Describe("r1", r)
-	s.Lose(r, sledsNamed("b,e"))
+	s.MarkLost(r, sledsNamed("b,e"))
 	if len(s.Problems) != 2 || !strings.Contains(s.Problems[0].Problem, "4 sleds still have a share and 4 are needed: the secret can still be recovered") {
 		t.Errorf("%+v", s.Problems)
 	}
-	s.Lose(r, sledsNamed("a,b,e"))
+	s.MarkLost(r, sledsNamed("a,b,e"))
 	if len(s.Problems) != 3 || !strings.Contains(s.Problems[0].Problem, "the secret is lost") {
 		t.Errorf("%+v", s.Problems)
 	}

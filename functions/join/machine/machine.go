@@ -7,7 +7,7 @@
 // config are numbered by generation.
 //
 // Start with [Record], the stored state of a rack, and its [State]. [Request.Begin] and [Complete]
-// apply operator requests to a record. [Plan] returns the next requests to send to sleds, [Absorb]
+// apply operator requests to a record. [Plan] returns the next requests to send to sleds, [ApplyReplies]
 // applies their replies, and [Describe] builds the status.
 //
 // The package does no I/O; package join sends the requests and stores the records. Results depend
@@ -112,11 +112,11 @@ func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 		return nil
 	// Shown returns the state that users see. It remains Initialized or Completed while the rack's
 	// members or network config are being changed later on.
-	case r.Kind == ByInitialize && r.Shown() == Initialized:
+	case r.Kind == ByInitialize && r.VisibleState() == Initialized:
 		return wire.Errorf(wire.AlreadyInitialized, "the rack is initialized")
 	case r.Kind == ByInitialize:
 		return wire.Errorf(wire.StillInitializing, "the rack is being initialized; to change the request, reset the rack first")
-	case r.Shown() == Completed:
+	case r.VisibleState() == Completed:
 		return wire.Errorf(wire.MultirackJoinCompleted, "the rack has joined")
 	case kind == ByInitialize:
 		return wire.Errorf(wire.MultirackJoinInProgress, "the rack is joining a cluster")
@@ -216,15 +216,15 @@ func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 		return false, false, 0, wire.Errorf(wire.MultirackJoinNotStarted, "no join was ever started for this rack")
 	case r.Kind == ByInitialize && r.State == Failed:
 		return false, false, 0, wire.Errorf(wire.InitializationFailed, "the initialization failed: %s", r.Message)
-	case r.Kind == ByInitialize && r.Shown() == Initialized:
+	case r.Kind == ByInitialize && r.VisibleState() == Initialized:
 		return false, false, 0, wire.Errorf(wire.AlreadyInitialized, "the rack was initialized, not joined")
 	case r.Kind == ByInitialize:
 		return false, false, 0, wire.Errorf(wire.StillInitializing, "the rack is being initialized, not joined")
 	case r.State == Failed:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinFailed, "the join failed, reset the rack to start over: %s", r.Message)
-	case r.Shown() == Completed && r.Completed == nil:
+	case r.VisibleState() == Completed && r.Completed == nil:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinGenerationUnavailable, "the join is completed, but the record holds no generation")
-	case r.Shown() == Completed:
+	case r.VisibleState() == Completed:
 		return false, true, *r.Completed, nil
 	case r.Resetting:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinInProgress, "the rack is being reset")
@@ -254,12 +254,12 @@ func (r *Record) markNetworkWritten() {
 	}
 }
 
-// NotTaken reports whether the stored network config with the given generation is certain never to
+// NeverAccepted reports whether the stored network config with the given generation is certain never to
 // be accepted, so that it can be deleted. doc and err are the result of the record update that
 // tried to accept it. NotTaken returns false if err leaves the outcome of that update unknown.
-func NotTaken(doc *Record, generation uint64, err error) bool {
+func NeverAccepted(doc *Record, generation uint64, err error) bool {
 	if err == nil {
-		return doc.InForce() != generation // InForce is the generation that the sleds should have
+		return doc.CurrentGeneration() != generation // InForce is the generation that the sleds should have
 	}
 	e, ok := errors.AsType[*wire.Error](err)
 	return errors.Is(err, ErrMoved) || ok && (e.Code.Status() < 500 || e.Code == wire.Contended || e.Code == wire.CorruptRecord ||

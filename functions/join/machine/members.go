@@ -43,8 +43,8 @@ func (r *Record) Holders() []wire.Baseboard {
 	return r.Peers
 }
 
-// Concerned returns the sleds that hold a share or are about to receive one.
-func (r *Record) Concerned() []wire.Baseboard { return union(r.Peers, r.Holders()) }
+// Participants returns the sleds that hold a share or are about to receive one.
+func (r *Record) Participants() []wire.Baseboard { return union(r.Peers, r.Holders()) }
 
 // SetMembers makes peers, which must be sorted, the desired members, and reports whether r changed.
 // It starts a new epoch if the peers differ, or if one of them lacks its share. A rack that has not
@@ -53,13 +53,13 @@ func (r *Record) Concerned() []wire.Baseboard { return union(r.Peers, r.Holders(
 // answers holds the identity replies of base.Concerned(), and of other sleds that claim the rack. If
 // they are missing or outdated, SetMembers returns ErrMoved, and the caller should reread the record
 // and retry.
-func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []Answer, now time.Time) (bool, error) {
+func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []SledReply, now time.Time) (bool, error) {
 	next, refusal := r.At(now).Clone(), r.Unchangeable()
 	switch {
 	case refusal != nil && (r.Resetting || r.State == Failed || r.committedEpoch() == 0):
 		return false, refusal
 	case next.trial() != nil:
-		return false, wire.Errorf(wire.ChangeInProgress, "network config %d is on trial; confirm it, or wait until the sleds have rolled back", r.InForce())
+		return false, wire.Errorf(wire.ChangeInProgress, "network config %d is on trial; confirm it, or wait until the sleds have rolled back", r.CurrentGeneration())
 	case len(answers) == 0 || r.RackID != base.RackID || r.committedEpoch() != base.committedEpoch():
 		return false, ErrMoved
 	}
@@ -67,7 +67,7 @@ func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []Answ
 	switch behind := next.Behind(answers); {
 	case behind != nil:
 		return false, behind
-	case refusal != nil && !slices.ContainsFunc(answers, func(a Answer) bool { return a.Identity == nil }) && len(s.lost) == 0:
+	case refusal != nil && !slices.ContainsFunc(answers, func(a SledReply) bool { return a.Identity == nil }) && len(s.lost) == 0:
 		return false, refusal
 	case same && (next.dealing() || !slices.ContainsFunc(answers, next.needsNewEpoch)):
 		return false, nil
@@ -87,12 +87,12 @@ func (r *Record) dealing() bool {
 
 // needsNewEpoch reports whether the reply is from a peer that only a new epoch makes a working
 // member: it has lost its share, or it missed the end of a change that a restore interrupted.
-func (r *Record) needsNewEpoch(a Answer) bool {
+func (r *Record) needsNewEpoch(a SledReply) bool {
 	switch {
 	case a.Identity == nil || !slices.Contains(r.Peers, a.From):
 		return false
 	case r.Joined() && !r.isChanging(wire.ChangeMembers):
-		return !r.Whole(a.Identity) || !a.Identity.Started
+		return !r.Intact(a.Identity) || !a.Identity.Started
 	}
 	return !r.holdsShare(a.Identity)
 }
@@ -122,7 +122,7 @@ func (r *Record) changeMembers(peers []wire.Baseboard) {
 }
 
 // NeedsSilent reports whether SetMembers rejects peers only because some sleds did not reply.
-func (r *Record) NeedsSilent(peers []wire.Baseboard, answers []Answer) bool {
+func (r *Record) NeedsSilent(peers []wire.Baseboard, answers []SledReply) bool {
 	s := r.classifyHolders(answers)
 	if r.Behind(answers) != nil || slices.Equal(peers, r.Peers) && len(s.lost) == 0 || r.checkMembers(peers, s) == nil {
 		return false
@@ -170,7 +170,7 @@ type holderStatus struct {
 	threshold int              // number of shares needed to recover the secret
 }
 
-func (r *Record) classifyHolders(answers []Answer) holderStatus {
+func (r *Record) classifyHolders(answers []SledReply) holderStatus {
 	holders := r.committedMembers()
 	s := holderStatus{threshold: quorum.Threshold(len(holders))}
 	for _, a := range answers {
@@ -263,7 +263,7 @@ func (r *Record) rejoiningPeers() []wire.Baseboard {
 }
 
 // Dismiss returns the requests that order removed sleds to erase their state of this rack.
-func (r *Record) Dismiss(sleds []wire.Baseboard) []Ask {
+func (r *Record) Dismiss(sleds []wire.Baseboard) []SledRequest {
 	return Each(sleds, wire.SledReset, wire.SledForget{RackID: r.RackID, Epoch: *r.LastCommitted})
 }
 
@@ -279,13 +279,13 @@ func (r *Record) Stray(b wire.Baseboard) bool {
 }
 
 // confirmsErased reports whether the reply shows that the sled holds no state of this rack.
-func (a Answer) confirmsErased() bool {
+func (a SledReply) confirmsErased() bool {
 	return a.Op == wire.SledReset && (a.Err == nil || a.Err.Code == wire.WrongRack)
 }
 
 // Dismissed applies the replies to base.Dismiss: sleds that erased their state move from r.Expunged
 // to r.Left. The replies are ignored if another change or a reset has begun since base.
-func (r *Record) Dismissed(base *Record, answers []Answer) (changed bool) {
+func (r *Record) Dismissed(base *Record, answers []SledReply) (changed bool) {
 	// Turn increases whenever a membership or network change begins or is restarted
 	if r.RackID != base.RackID || r.Turn != base.Turn || r.Resetting {
 		return false
@@ -302,7 +302,7 @@ func (r *Record) Dismissed(base *Record, answers []Answer) (changed bool) {
 // applyDismissReplies applies the replies to Dismiss requests, and returns the other replies in
 // rest. mayChoose is false if any peer still had to erase its state before these replies, in which
 // case it is too early to choose the coordinator, the sled that distributes the new epoch's shares.
-func (r *Record) applyDismissReplies(answers []Answer) (rest []Answer, problems []sledProblem, mayChoose bool) {
+func (r *Record) applyDismissReplies(answers []SledReply) (rest []SledReply, problems []sledProblem, mayChoose bool) {
 	mayChoose = len(r.rejoiningPeers()) == 0
 	r.Dismissed(r, answers)
 	for _, a := range answers {

@@ -26,21 +26,21 @@ func (r *Record) trial() *Trial {
 	return r.Change.Trial
 }
 
-// InForce returns the generation that the sleds should currently have.
-func (r *Record) InForce() uint64 {
+// CurrentGeneration returns the generation that the sleds should currently have.
+func (r *Record) CurrentGeneration() uint64 {
 	if t := r.trial(); t != nil {
 		return t.Generation
 	}
 	return r.Accepted
 }
 
-// Highest returns the highest generation that was ever accepted or on trial.
-func (r *Record) Highest() uint64 { return max(r.Accepted, r.Tried) }
+// HighestGeneration returns the highest generation that was ever accepted or on trial.
+func (r *Record) HighestGeneration() uint64 { return max(r.Accepted, r.Tried) }
 
-// Astray reports whether a sled still has the config of a trial that has ended without
+// HasEndedTrial reports whether a sled still has the config of a trial that has ended without
 // confirmation. It is always false while a Change is in progress. id is the sled's description of
 // itself.
-func (r *Record) Astray(id *wire.Identity) bool {
+func (r *Record) HasEndedTrial(id *wire.Identity) bool {
 	return r.Change == nil && id.NetworkGeneration > r.Accepted && id.NetworkGeneration <= r.Tried
 }
 
@@ -109,10 +109,10 @@ func (r *Record) Configure(base *Record, generation uint64, within time.Duration
 		}
 		switch {
 		// Epoch is the version of the rack's membership.
-		case r.RackID != base.RackID || r.Epoch != base.Epoch || r.InForce() != base.InForce() || r.Highest() != base.Highest():
+		case r.RackID != base.RackID || r.Epoch != base.Epoch || r.CurrentGeneration() != base.CurrentGeneration() || r.HighestGeneration() != base.HighestGeneration():
 			return false, ErrMoved
 		case generation == 0 && within == 0:
-			return r.Confirm(r.InForce(), now)
+			return r.Confirm(r.CurrentGeneration(), now)
 		case generation == 0:
 			return false, nil
 		case within == 0:
@@ -134,14 +134,14 @@ func (r *Record) Confirm(generation uint64, now time.Time) (bool, error) {
 		switch {
 		case generation == r.Accepted:
 			return false, nil
-		case generation == r.InForce():
+		case generation == r.CurrentGeneration():
 			r.Accepted = generation
 			r.beginNetworkChange(nil)
 			return true, nil
-		case generation > r.Highest():
+		case generation > r.HighestGeneration():
 			reason = "was never on trial"
 		}
-		return false, wire.Errorf(wire.StaleGeneration, "generation %d %s; %d is in force", generation, reason, r.InForce()).With("generation", r.InForce())
+		return false, wire.Errorf(wire.StaleGeneration, "generation %d %s; %d is in force", generation, reason, r.CurrentGeneration()).With("generation", r.CurrentGeneration())
 	})
 }
 
@@ -173,9 +173,9 @@ func (t OnTrial) For(id *wire.Identity, now time.Time) (wire.SledNetworkConfig, 
 	return n, nil
 }
 
-// Untriable returns an error if a sled is too old to support trials. answers holds the sleds'
+// CheckTrialSupport returns an error if a sled is too old to support trials. answers holds the sleds'
 // replies to identity requests, and the reply of such a sled lacks a clock.
-func Untriable(answers []Answer) error {
+func CheckTrialSupport(answers []SledReply) error {
 	var old []wire.Baseboard
 	for _, a := range answers {
 		if a.Identity != nil && a.Identity.Clock == nil {

@@ -29,20 +29,20 @@ type Rival struct {
 // Contested reports whether the caller must read the other racks' records and call Recognize on
 // answers, the sleds' replies. That is necessary before an epoch starts, and to name the rack of a
 // sled that reports another rack's ID.
-func (r *Record) Contested(answers []Answer) bool {
+func (r *Record) Contested(answers []SledReply) bool {
 	epochPending := r.State == Requested || r.State == Starting
-	return slices.ContainsFunc(answers, func(a Answer) bool { return a.Identity != nil && (epochPending || r.inOtherRack(a.Identity)) })
+	return slices.ContainsFunc(answers, func(a SledReply) bool { return a.Identity != nil && (epochPending || r.inOtherRack(a.Identity)) })
 }
 
 // Recognize sets Others in each reply. own is the rack that sent the requests, and all holds the
 // other racks.
-func Recognize(own Rival, all []Rival, answers []Answer) {
+func Recognize(own Rival, all []Rival, answers []SledReply) {
 	for i := range answers {
 		answers[i].Others = findOtherRacks(own, all, answers[i])
 	}
 }
 
-func findOtherRacks(own Rival, all []Rival, a Answer) (o otherRacks) {
+func findOtherRacks(own Rival, all []Rival, a SledReply) (o otherRacks) {
 	for _, n := range all {
 		if (slices.Contains(n.Peers, a.From) || slices.Contains(n.Members(), a.From)) && n.precedes(own, a.From) {
 			o.First = n.Name

@@ -9,10 +9,10 @@ import (
 	"muster/wire"
 )
 
-// Ask is a request to one sled (server) of a rack. It is derived only from the rack's stored
+// SledRequest is a request to one sled (server) of a rack. It is derived only from the rack's stored
 // [Record]. After a crash the same request is therefore sent again, which is safe because sled ops
 // are idempotent.
-type Ask struct {
+type SledRequest struct {
 	To   wire.Baseboard // the sled's hardware ID
 	Op   string
 	Body any // may be nil; for wire.SledNetwork, the sender fills in the config
@@ -30,8 +30,8 @@ func (s startRequest) Headers() map[string]string {
 	return map[string]string{wire.HeaderEpoch: strconv.FormatUint(s.epoch, 10)}
 }
 
-// Answer is a sled's reply to an Ask, or the absence of a reply.
-type Answer struct {
+// SledReply is a sled's reply to an Ask, or the absence of a reply.
+type SledReply struct {
 	From     wire.Baseboard
 	Op       string
 	Err      *wire.Error               // non-nil if the request failed or got no reply
@@ -43,8 +43,8 @@ type Answer struct {
 }
 
 // Silent returns the Answer for a request that got no reply.
-func Silent(a Ask) Answer {
-	return Answer{From: a.To, Op: a.Op, Silent: true, Err: wire.Errorf(wire.Unavailable, "no answer")}
+func Silent(a SledRequest) SledReply {
+	return SledReply{From: a.To, Op: a.Op, Silent: true, Err: wire.Errorf(wire.Unavailable, "no answer")}
 }
 
 // Plan returns the requests to send next, or none if the rack is not waiting for any sled.
@@ -54,7 +54,7 @@ func Silent(a Ask) Answer {
 // shares of the rack's secret, start their agents and write the network config. Each round of
 // commit or network requests goes to every peer, because a peer that acked earlier may have lost
 // its state since.
-func Plan(r *Record, unchangedFor time.Duration) []Ask {
+func Plan(r *Record, unchangedFor time.Duration) []SledRequest {
 	if r.Resetting {
 		return nil
 	}
@@ -68,20 +68,20 @@ func Plan(r *Record, unchangedFor time.Duration) []Ask {
 // distributes the key shares of an epoch (one version of the rack's shared secret). It is sent the
 // reconfigure request until it accepts, which sets r.Told. It is then asked for its status until
 // that shows that all peers have acked their shares.
-func (r *Record) planState(unchangedFor time.Duration) []Ask {
+func (r *Record) planState(unchangedFor time.Duration) []SledRequest {
 	switch r.State {
 	case Requested, Starting:
 		return Each(r.Peers, wire.SledIdentity, nil)
 	case Reconfiguring:
 		if !r.Told {
-			return []Ask{{*r.Coordinator, wire.SledReconfigure, quorum.Reconfigure{
+			return []SledRequest{{*r.Coordinator, wire.SledReconfigure, quorum.Reconfigure{
 				RackID: r.RackID, Epoch: r.Epoch, LastCommittedEpoch: r.LastCommitted,
 				Threshold: quorum.Threshold(len(r.Peers)), Members: r.Peers, // Threshold: shares needed to recover the secret
 			}}}
 		}
-		return []Ask{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
+		return []SledRequest{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
 	case Preparing:
-		asks := []Ask{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
+		asks := []SledRequest{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
 		if r.shouldProbeMembers(unchangedFor) {
 			// Acked: peers that stored their share
 			asks = slices.Concat(asks, Each(subtract(r.Peers, r.Acked), wire.SledIdentity, nil))
@@ -90,10 +90,10 @@ func (r *Record) planState(unchangedFor time.Duration) []Ask {
 	case Committing:
 		return Each(r.Peers, wire.SledCommit, quorum.Commit{RackID: r.RackID, Epoch: r.Epoch})
 	case StartingAgents:
-		var asks []Ask
+		var asks []SledRequest
 		for _, s := range r.Sleds {
 			if !r.agentStarted(s) {
-				asks = append(asks, Ask{s.Baseboard, wire.SledStart, startRequest{wire.StartSled{SchemaVersion: 1, Body: wire.StartSledBody{
+				asks = append(asks, SledRequest{s.Baseboard, wire.SledStart, startRequest{wire.StartSled{SchemaVersion: 1, Body: wire.StartSledBody{
 					ID: s.ID, Subnet: s.Subnet, UseTrustQuorum: true, RackID: r.RackID,
 				}}, r.Epoch}})
 			}
@@ -101,7 +101,7 @@ func (r *Record) planState(unchangedFor time.Duration) []Ask {
 		return asks
 	case ConfiguringNetwork, AwaitingConfirmation:
 		// InForce is the generation (version) of the network config that the sleds should have now.
-		return Each(r.Peers, wire.SledNetwork, wire.SledNetworkConfig{Generation: r.InForce(), RackID: r.RackID, Epoch: r.Epoch})
+		return Each(r.Peers, wire.SledNetwork, wire.SledNetworkConfig{Generation: r.CurrentGeneration(), RackID: r.RackID, Epoch: r.Epoch})
 	case AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
 	}
 	return nil
@@ -121,10 +121,10 @@ func (r *Record) shouldProbeMembers(unchangedFor time.Duration) bool {
 }
 
 // Each returns the same request for each of the given sleds.
-func Each(to []wire.Baseboard, op string, body any) []Ask {
-	asks := make([]Ask, len(to))
+func Each(to []wire.Baseboard, op string, body any) []SledRequest {
+	asks := make([]SledRequest, len(to))
 	for i, b := range to {
-		asks[i] = Ask{b, op, body}
+		asks[i] = SledRequest{b, op, body}
 	}
 	return asks
 }

@@ -20,7 +20,7 @@ import (
 // lists. It returns nothing while the coordinator is unresponsive. Such a coordinator is replaced
 // once the record has been unchanged for a timeout, so storing a new problem would delay the
 // replacement.
-func (r *Record) prepareProblems(answers []Answer) (problems []sledProblem) {
+func (r *Record) prepareProblems(answers []SledReply) (problems []sledProblem) {
 	if r.coordinatorSuspect() {
 		return nil
 	}
@@ -60,14 +60,14 @@ func (r *Record) prepareProblems(answers []Answer) (problems []sledProblem) {
 // coordinatorProblems returns the errors of sleds that failed as coordinator, so that the status
 // shows why no coordinator is found. It omits sleds that already have an entry in problems, or
 // whose reply in answers shows that they now work as coordinator.
-func (r *Record) coordinatorProblems(problems []sledProblem, answers []Answer) (all []sledProblem) {
+func (r *Record) coordinatorProblems(problems []sledProblem, answers []SledReply) (all []sledProblem) {
 	// A replica (Muster process) of an older release may not clear r.Failures, so check the state.
 	if r.State != Starting && r.State != Reconfiguring { // the states before a coordinator has created the shares
 		return nil
 	}
 	for _, f := range r.Failures {
 		superseded := hasProblem(problems, f.Baseboard) ||
-			slices.ContainsFunc(answers, func(a Answer) bool { return a.From == f.Baseboard && a.Err == nil && a.Op != wire.SledIdentity })
+			slices.ContainsFunc(answers, func(a SledReply) bool { return a.From == f.Baseboard && a.Err == nil && a.Op != wire.SledIdentity })
 		if f.Problem != "" && !superseded {
 			all = append(all, f.sledProblem)
 		}
@@ -76,7 +76,7 @@ func (r *Record) coordinatorProblems(problems []sledProblem, answers []Answer) (
 }
 
 // otherRackProblem describes a sled whose identity carries another rack's ID, and how to free it.
-func otherRackProblem(a Answer) sledProblem {
+func otherRackProblem(a SledReply) sledProblem {
 	id, keep, advice := *a.Identity.RackID, "", ""
 	if wire.ValidName(id) { // the ID comes from the sled and must be safe to paste into a shell
 		if a.Identity.CommittedEpoch != nil {
@@ -98,7 +98,7 @@ func otherRackProblem(a Answer) sledProblem {
 // claimedProblem describes a sled that is listed in the record of another rack (a.Others.First),
 // whose claim takes precedence over this rack's. That applies whichever rack ID the sled itself
 // reports.
-func claimedProblem(a Answer) sledProblem {
+func claimedProblem(a SledReply) sledProblem {
 	return sledProblem{a.From, "belongs to another rack, rack " + a.Others.First + "; reset that rack, or start this rack without the sled"}
 }
 

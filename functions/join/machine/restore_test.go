@@ -108,7 +108,7 @@ func (d *disaster) request() {
 		d.configs++
 		_, err = d.configure(configNumber(d.configs), time.Duration(rapid.SampledFrom([]int{0, 0, 3, 20}).Draw(d.t, "within"))*time.Second)
 	case what == "confirm":
-		_, err = d.confirm(d.rec.InForce())
+		_, err = d.confirm(d.rec.CurrentGeneration())
 	case what == "adopt":
 		_, err = d.adopt(false)
 	}

@@ -25,6 +25,6 @@ func TestMembers_AddingOneTo31TakesAtMost12Revisions(t *testing.T) {
 	revisions := len(w.older) - before
 	t.Logf("%d revisions", revisions)
 	if revisions > 12 || w.rec.Change != nil || len(w.rec.Sleds) != len(all) {
-		t.Errorf("%d sleds, and under way: %q", len(w.rec.Sleds), w.rec.Doing())
+		t.Errorf("%d sleds, and under way: %q", len(w.rec.Sleds), w.rec.ChangeInProgress())
 	}
 }

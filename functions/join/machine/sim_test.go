@@ -48,7 +48,7 @@ type message struct {
 	sender   *modelSled    // coordinator that sent the prepare
 	key      int           // exchange key to which the prepare's share is encrypted
 	task     *coordination // the sender's task when it sent the prepare
-	reply    *Answer       // set in the reply to a driver's request
+	reply    *SledReply    // set in the reply to a driver's request
 	prepared bool          // set in the reply to a successful prepare
 	isReply  bool
 }
@@ -56,9 +56,9 @@ type message struct {
 // round is one step of a driver, from reading the record to writing it.
 type round struct {
 	base    *Record
-	asks    []Ask
-	answers map[int]Answer // by index in asks
-	losses  int            // history.losses when the round began
+	asks    []SledRequest
+	answers map[int]SledReply // by index in asks
+	losses  int               // history.losses when the round began
 }
 
 func newSimulation(t failer, sleds ...wire.Baseboard) *simulation {
@@ -117,7 +117,7 @@ func (w *simulation) sendRequests(driver int, base *Record) {
 	if base == w.rec {
 		age = w.age()
 	}
-	r := &round{base: base, asks: Plan(base, age), answers: map[int]Answer{}, losses: w.losses}
+	r := &round{base: base, asks: Plan(base, age), answers: map[int]SledReply{}, losses: w.losses}
 	if (base.State == Requested || base.State == Starting) && base.Behind(w.ask(base, nil, wire.SledIdentity)) != nil && w.restored {
 		r.asks = nil
 	}
@@ -128,7 +128,7 @@ func (w *simulation) sendRequests(driver int, base *Record) {
 			var err *wire.Error
 			t.Back.Config = w.configs[t.Back.Generation]
 			if body, err = t.For(w.identityWithClock(a.To), w.now); err != nil {
-				r.answers[i] = Answer{From: a.To, Op: a.Op, Err: err}
+				r.answers[i] = SledReply{From: a.To, Op: a.Op, Err: err}
 				continue
 			}
 		}
@@ -152,7 +152,7 @@ func (w *simulation) write(driver int) bool {
 	if len(r.asks) == 0 {
 		return false
 	}
-	answers := make([]Answer, len(r.asks))
+	answers := make([]SledReply, len(r.asks))
 	for i, a := range r.asks {
 		got, ok := r.answers[i]
 		if !ok {
@@ -174,7 +174,7 @@ func (w *simulation) write(driver int) bool {
 		if r.base != w.rec {
 			age = 0
 		}
-		return Absorb(r.base, doc, answers, w.now, ids, age), nil
+		return ApplyReplies(r.base, doc, answers, w.now, ids, age), nil
 	})
 	if err != nil {
 		w.t.Fatalf("absorb: %v", err)

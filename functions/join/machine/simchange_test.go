@@ -36,14 +36,16 @@ func (w *simulation) identityWithClock(b wire.Baseboard) *wire.Identity {
 	return id
 }
 
-func (w *simulation) identities() []Answer { return w.ask(w.rec, w.rec.Concerned(), wire.SledIdentity) }
+func (w *simulation) identities() []SledReply {
+	return w.ask(w.rec, w.rec.Participants(), wire.SledIdentity)
+}
 
 // ask returns the replies of the given sleds, and of all others that announce the rack of r.
-func (w *simulation) ask(r *Record, sleds []wire.Baseboard, op string) (all []Answer) {
+func (w *simulation) ask(r *Record, sleds []wire.Baseboard, op string) (all []SledReply) {
 	for _, b := range w.boards() {
 		switch s := w.sleds[b]; {
 		case s.silent && slices.Contains(sleds, b):
-			all = append(all, Silent(Ask{To: b, Op: op}))
+			all = append(all, Silent(SledRequest{To: b, Op: op}))
 		case !s.silent && (slices.Contains(sleds, b) || r.Exists() && s.rackID == r.RackID):
 			a := s.answer(w, op, nil)
 			a.Identity = w.identityWithClock(b)
@@ -71,12 +73,12 @@ func (w *simulation) configure(c *wire.RackNetworkConfig, within time.Duration) 
 	if err := w.rec.At(w.now).Behind(w.identities()); err != nil {
 		return false, err
 	}
-	if err := Untriable(w.identities()); err != nil && within > 0 {
+	if err := CheckTrialSupport(w.identities()); err != nil && within > 0 {
 		return false, err
 	}
 	base, generation := w.rec.At(w.now), uint64(0)
-	if !rackconfig.Same(c, w.configs[base.InForce()]) {
-		for generation = base.Highest() + 1; w.restored && w.configs[generation] != nil; generation++ {
+	if !rackconfig.Same(c, w.configs[base.CurrentGeneration()]) {
+		for generation = base.HighestGeneration() + 1; w.restored && w.configs[generation] != nil; generation++ {
 		}
 	}
 	changed, err := w.update(func(doc *Record) (bool, error) { return doc.Configure(base, generation, within, w.now) })
@@ -100,10 +102,10 @@ func (w *simulation) announce(s *modelSled) {
 	if s.silent || !base.Stray(s.board) || base.Behind(w.identities()) != nil {
 		return
 	}
-	r := &round{base: base, asks: base.Dismiss([]wire.Baseboard{s.board}), answers: map[int]Answer{}}
+	r := &round{base: base, asks: base.Dismiss([]wire.Baseboard{s.board}), answers: map[int]SledReply{}}
 	w.inFlight = append(w.inFlight, &message{to: s.board, round: r, body: r.asks[0].Body})
 	answer := s.answer(w, wire.SledReset, r.asks[0].Body)
-	_, _ = w.update(func(doc *Record) (bool, error) { return doc.Dismissed(base, []Answer{answer}), nil })
+	_, _ = w.update(func(doc *Record) (bool, error) { return doc.Dismissed(base, []SledReply{answer}), nil })
 }
 
 // doChange runs the story commands that concern changes to a joined rack; see TestStories.
@@ -112,7 +114,7 @@ func (s *story) doChange(command string, args []string) string {
 		if err != nil {
 			return code(err)
 		}
-		return fmt.Sprintf("gen=%d changed=%t", s.rec.InForce(), changed)
+		return fmt.Sprintf("gen=%d changed=%t", s.rec.CurrentGeneration(), changed)
 	}
 	switch command {
 	case "members":

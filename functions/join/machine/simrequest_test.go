@@ -46,7 +46,7 @@ func (w *simulation) begin(q *Request) (startResult, bool, error) {
 			}
 			return changed, err
 		})
-		if q.Stored && NotTaken(w.rec, q.Config, err) {
+		if q.Stored && NeverAccepted(w.rec, q.Config, err) {
 			delete(w.configs, q.Config)
 		}
 		if errors.Is(err, ErrMoved) {

@@ -80,9 +80,9 @@ func (s *modelSled) highest() (epoch uint64) {
 func (s *modelSled) foreign(rackID string) bool { return s.rackID != "" && s.rackID != rackID }
 
 // answer executes a request and returns the reply.
-func (s *modelSled) answer(w *simulation, op string, body any) Answer {
+func (s *modelSled) answer(w *simulation, op string, body any) SledReply {
 	w.tick()
-	out := Answer{From: s.board, Op: op}
+	out := SledReply{From: s.board, Op: op}
 	if s.broken[op] > 0 {
 		s.broken[op]--
 		text := "it is broken"

@@ -74,7 +74,7 @@ func Describe(rack string, r *Record) Status {
 		return Status{State: Uninitialized, Rack: rack}
 	}
 	s := Status{
-		State: r.Shown(), Rack: rack, ID: r.ID, Message: r.message(), Generation: r.InForce(), WrittenGeneration: r.Written,
+		State: r.VisibleState(), Rack: rack, ID: r.ID, Message: r.message(), Generation: r.CurrentGeneration(), WrittenGeneration: r.Written,
 		Problems: r.Problems, LastChange: r.LastChange, Expunged: r.Expunged,
 	}
 	setQuorumFields := func() {
@@ -138,13 +138,13 @@ func (s Status) withChange(r *Record) Status {
 		c.ConfirmBefore = &t.Before
 	}
 	return Status{
-		State: r.Shown(), Rack: s.Rack, ID: s.ID, Message: s.Message, Generation: s.Generation, WrittenGeneration: s.WrittenGeneration,
+		State: r.VisibleState(), Rack: s.Rack, ID: s.ID, Message: s.Message, Generation: s.Generation, WrittenGeneration: s.WrittenGeneration,
 		Sleds: s.Sleds, Change: c, LastChange: s.LastChange, Expunged: s.Expunged,
 	}
 }
 
-// Say appends one entry with the given text to s.Problems for each of the sleds.
-func (s *Status) Say(sleds []wire.Baseboard, problem string) {
+// AddProblem appends one entry with the given text to s.Problems for each of the sleds.
+func (s *Status) AddProblem(sleds []wire.Baseboard, problem string) {
 	if len(sleds) > 0 {
 		s.Problems = slices.Concat(s.Problems, problemForEach(sleds, "%s", problem))
 	}
@@ -175,16 +175,16 @@ func Operation(r *Record) wire.RackOperation {
 		return wire.RackOperation{Status: wire.OperationUninitialized}
 	case r.Kind == ByInitialize && r.State == Failed:
 		o.Status = wire.OperationInitializationFailed
-	case r.Kind == ByInitialize && r.Shown() == Initialized:
+	case r.Kind == ByInitialize && r.VisibleState() == Initialized:
 		o.Status = wire.OperationInitialized
 	case r.Kind == ByInitialize:
 		o.Status, o.Step = wire.OperationInitializing, string(r.State)
 	case r.State == Failed:
 		o.Status = wire.OperationJoinFailed
-	case r.Shown() == Completed:
+	case r.VisibleState() == Completed:
 		o.Status = wire.OperationJoinCompleted
 	default:
-		o.Status, o.Step = wire.OperationJoinInProgress, string(r.Shown())
+		o.Status, o.Step = wire.OperationJoinInProgress, string(r.VisibleState())
 	}
 	return o
 }

@@ -42,7 +42,7 @@ func TestRecord_Property_NoneThatIsReadPanics(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r := tryRecord(value, func(a Ask) Answer { return drawAnswer(t, a) }); r != nil {
+		if r := tryRecord(value, func(a SledRequest) SledReply { return drawAnswer(t, a) }); r != nil {
 			read++
 		}
 	})
@@ -58,13 +58,15 @@ func FuzzRecord_NoneThatIsReadPanics(f *testing.F) {
 	f.Add(encodeRecord(fullRecord()))
 	f.Fuzz(func(_ *testing.T, value []byte) {
 		tryRecord(value, Silent)
-		tryRecord(value, func(a Ask) Answer { return Answer{From: a.To, Op: a.Op, Status: &quorum.CoordinatorStatus{}} })
+		tryRecord(value, func(a SledRequest) SledReply {
+			return SledReply{From: a.To, Op: a.Op, Status: &quorum.CoordinatorStatus{}}
+		})
 	})
 }
 
 // tryRecord decodes a stored value and runs the state machine's operations on it. It returns nil if
 // the value cannot be decoded.
-func tryRecord(value []byte, answers func(Ask) Answer) *Record {
+func tryRecord(value []byte, answers func(SledRequest) SledReply) *Record {
 	r, err := decodeRecord(value)
 	if err != nil {
 		return nil
@@ -74,12 +76,12 @@ func tryRecord(value []byte, answers func(Ask) Answer) *Record {
 	Operation(r)
 	ids := make([]string, len(r.Peers))
 	for _, age := range []time.Duration{0, coordinatorTimeout} {
-		var got []Answer
+		var got []SledReply
 		for _, a := range Plan(r, age) {
 			got = append(got, answers(a))
 		}
 		next := r.Clone()
-		Absorb(r, next, got, time.Unix(1, 0), ids, age)
+		ApplyReplies(r, next, got, time.Unix(1, 0), ids, age)
 		encodeRecord(next)
 		Describe("r1", next)
 		Pace(next, got, 0, age)
@@ -95,8 +97,8 @@ func tryRecord(value []byte, answers func(Ask) Answer) *Record {
 }
 
 // drawAnswer draws a random reply to a request.
-func drawAnswer(t *rapid.T, a Ask) Answer {
-	out := Answer{From: a.To, Op: a.Op}
+func drawAnswer(t *rapid.T, a SledRequest) SledReply {
+	out := SledReply{From: a.To, Op: a.Op}
 	switch rapid.IntRange(0, 3).Draw(t, "answer") {
 	case 0:
 		return Silent(a)

@@ -335,7 +335,7 @@ func (s *story) run() string {
 		if r := s.rounds[1]; s.write(1) {
 			same = 0
 		} else {
-			var answers []Answer
+			var answers []SledReply
 			for _, a := range r.answers {
 				answers = append(answers, a)
 			}

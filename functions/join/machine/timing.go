@@ -49,8 +49,8 @@ func (r *Record) Pause() time.Duration {
 	return backoff.After(max(r.failureCount(*r.Coordinator)-1, 0), rejectedInitial, rejectedMax)
 }
 
-// Patience returns the timeout for one round of requests, or 0 to use the driver's default.
-func (r *Record) Patience(asks []Ask, age time.Duration) time.Duration {
+// RoundTimeout returns the timeout for one round of requests, or 0 to use the driver's default.
+func (r *Record) RoundTimeout(asks []SledRequest, age time.Duration) time.Duration {
 	switch {
 	case r.coordinatorSuspect(): // end the round when the coordinator is due to be replaced
 		return max(coordinatorTimeout-age, retryInitial)
@@ -64,7 +64,7 @@ func (r *Record) Patience(asks []Ask, age time.Duration) time.Duration {
 
 // Pace returns how long to wait after a round whose replies did not change the record. attempt
 // counts the earlier such rounds.
-func Pace(r *Record, answers []Answer, attempt int, age time.Duration) time.Duration {
+func Pace(r *Record, answers []SledReply, attempt int, age time.Duration) time.Duration {
 	switch {
 	case r.State != Reconfiguring && r.State != Preparing:
 		return Retry(attempt)

@@ -13,7 +13,7 @@ import (
 	"muster/wire"
 )
 
-// This file computes the answer to a service lookup ([Judge]): the service's backends (addresses).
+// This file computes the answer to a service lookup ([Evaluate]): the service's backends (addresses).
 // They come from the service's source, which is a static list, DNS, or the leases of backends that
 // register themselves. A replica (control plane process) answers from its in-memory copies of three
 // key-value buckets: service records, backend leases and published answers. Answers are published
@@ -29,12 +29,12 @@ type Item[T any] struct {
 	Gone     bool      // the key was deleted or has expired; Value is its last value
 }
 
-// Seen is a snapshot of everything that a replica has observed about one service.
-type Seen struct {
+// Snapshot is a snapshot of everything that a replica has observed about one service.
+type Snapshot struct {
 	Service string
-	Record  *Item[*Record] // the service's definition; nil if there is no record
-	Copied  *Item[*Copied] // the published answer, possibly expired; nil if never observed
-	Leases  []Item[*Lease] // the leases of registered backends, sorted by backend name
+	Record  *Item[*Record]    // the service's definition; nil if there is no record
+	Copied  *Item[*Published] // the published answer, possibly expired; nil if never observed
+	Leases  []Item[*Lease]    // the leases of registered backends, sorted by backend name
 
 	// Confirmed is when DNS last returned the backends that are stored in Record. It is nil if that
 	// time is unknown. It is also nil while Copied has not expired, because Copied then gives the
@@ -42,16 +42,16 @@ type Seen struct {
 	Confirmed *Confirmed
 }
 
-// Doubt describes why a [Seen] snapshot may be out of date, for example because the replica is
+// Staleness describes why a [Snapshot] snapshot may be out of date, for example because the replica is
 // disconnected from NATS. The zero value means that the snapshot is current.
-type Doubt struct {
+type Staleness struct {
 	Why   error     // the cause; nil if the snapshot is current
 	Since time.Time // when the snapshot was last known to be current
 	Never bool      // a needed bucket has never been read; implies that Why is set
 }
 
 // kind returns the service's source kind; see [KindOf].
-func (s Seen) kind() string {
+func (s Snapshot) kind() string {
 	if s.Record == nil || s.Record.Err != nil {
 		return KindOf(nil, len(s.Leases) > 0)
 	}
@@ -73,7 +73,7 @@ func KindOf(r *Record, hasLeases bool) string {
 	return ""
 }
 
-// Judge computes the lookup answer for a service at time now. An error is a [*wire.Error] with the
+// Evaluate computes the lookup answer for a service at time now. An error is a [*wire.Error] with the
 // code ServiceNotFound, NotResolvedYet or CorruptRecord.
 //
 // The answer is fresh only if d reports no problem and the condition for its source holds:
@@ -84,7 +84,7 @@ func KindOf(r *Record, hasLeases bool) string {
 //     error is NotResolvedYet.
 //   - dns: the last successful DNS answer is not older than its TTL plus [wire.FreshFor], and no
 //     query has failed since. A stale answer lists the backends of that DNS answer.
-func Judge(s Seen, d Doubt, now time.Time) (Answer, error) {
+func Evaluate(s Snapshot, d Staleness, now time.Time) (Answer, error) {
 	if s.Record != nil && s.Record.Err != nil {
 		return Answer{}, wire.Errorf(wire.CorruptRecord, "the record of service %s cannot be read", s.Service).Because(s.Record.Err).
 			With("bucket", wire.BucketServices).With("key", s.Service).With("revision", s.Record.Revision)
@@ -125,7 +125,7 @@ func Judge(s Seen, d Doubt, now time.Time) (Answer, error) {
 
 // corruptLeaseError returns a CorruptRecord error for the first lease that could not be decoded, or
 // nil if all leases are valid.
-func (s Seen) corruptLeaseError() error {
+func (s Snapshot) corruptLeaseError() error {
 	for _, l := range s.Leases {
 		if l.Err != nil {
 			return wire.Errorf(wire.CorruptRecord, "the lease %s cannot be read", l.Key).Because(l.Err).
@@ -198,7 +198,7 @@ const maxClockSkew = time.Second
 
 // fillFromPublished fills in the answer for a DNS source from the answer that the resolver has
 // published. If there is no usable published answer, it falls back to fillFromRecord.
-func (a *Answer) fillFromPublished(s Seen, d Doubt, now time.Time) error {
+func (a *Answer) fillFromPublished(s Snapshot, d Staleness, now time.Time) error {
 	c := s.Copied
 	// Of is the ID of the source for which the answer was published. It differs if the service has
 	// been redefined since.
@@ -231,7 +231,7 @@ func (a *Answer) fillFromPublished(s Seen, d Doubt, now time.Time) error {
 
 // fillFromRecord fills in the answer for a DNS source from the last answer that was saved in the
 // service record. The result is always stale.
-func (a *Answer) fillFromRecord(s Seen, d Doubt, now time.Time) error {
+func (a *Answer) fillFromRecord(s Snapshot, d Staleness, now time.Time) error {
 	r := s.Record.Value
 	if r.Answer == nil && d.Why == nil && s.Copied == nil && now.Sub(s.Record.Stored) < firstAnswerGrace {
 		return notResolvedError(s.Service, "waiting for the first DNS answer")

@@ -17,7 +17,7 @@ var start = time.Now()
 func at(s float64) time.Time { return start.Add(time.Duration(s * float64(time.Second))) }
 
 func recorded(s *wire.Source, last *Found) *Item[*Record] {
-	return &Item[*Record]{Key: "mgs", Revision: 7, Value: &Record{Source: s, Answer: last, sourceID: SourceOf(s)}}
+	return &Item[*Record]{Key: "mgs", Revision: 7, Value: &Record{Source: s, Answer: last, sourceID: SourceID(s)}}
 }
 
 var (
@@ -45,14 +45,14 @@ func names(all []Backend) string {
 }
 
 // copyOf returns a published answer that was stored at time zero, when it was ageMS old.
-func copyOf(s *wire.Source, status string, ageMS int64, ttl time.Duration, reason string, backends ...string) *Item[*Copied] {
-	return &Item[*Copied]{Key: "mgs", Stored: start, Value: &Copied{
-		Copy: wire.Copy[Backend]{Service: "mgs", Status: status, Complete: true, Backends: named(backends...), AgeMS: ageMS, Reason: reason, Of: SourceOf(s)},
+func copyOf(s *wire.Source, status string, ageMS int64, ttl time.Duration, reason string, backends ...string) *Item[*Published] {
+	return &Item[*Published]{Key: "mgs", Stored: start, Value: &Published{
+		Copy: wire.Copy[Backend]{Service: "mgs", Status: status, Complete: true, Backends: named(backends...), AgeMS: ageMS, Reason: reason, Of: SourceID(s)},
 		ttl:  ttl,
 	}}
 }
 
-func gone(c *Item[*Copied]) *Item[*Copied] { c.Gone = true; return c }
+func gone(c *Item[*Published]) *Item[*Published] { c.Gone = true; return c }
 
 // leased returns a backend's lease. stored and ttl are in seconds.
 func leased(name string, stored, ttl float64) Item[*Lease] {
@@ -68,14 +68,14 @@ func unreadable(name string) Item[*Lease] {
 }
 
 func TestJudge(t *testing.T) {
-	blind := func(since float64) Doubt { return Doubt{Why: errors.New("blind"), Since: at(since)} }
-	never := Doubt{Why: errors.New("blind"), Since: at(0), Never: true}
+	blind := func(since float64) Staleness { return Staleness{Why: errors.New("blind"), Since: at(since)} }
+	never := Staleness{Why: errors.New("blind"), Since: at(0), Never: true}
 	badRecord := &Item[*Record]{Key: "mgs", Revision: 5, Err: errors.New("not JSON")}
-	badCopy := &Item[*Copied]{Key: "mgs", Stored: start, Err: errors.New("not JSON")}
+	badCopy := &Item[*Published]{Key: "mgs", Stored: start, Err: errors.New("not JSON")}
 	last := &Found{Backends: named("a", "b"), Complete: true, ObservedAt: at(-60)}
 	for name, c := range map[string]struct {
-		seen       Seen
-		doubt      Doubt
+		seen       Snapshot
+		doubt      Staleness
 		now        float64
 		code       wire.Code // of the error, or
 		status     string
@@ -85,73 +85,73 @@ func TestJudge(t *testing.T) {
 		reason     string // a part of it
 	}{
 		"nothing at all": {code: wire.ServiceNotFound},
-		"removed":        {seen: Seen{Record: recorded(nil, nil)}, code: wire.ServiceNotFound},
-		"record cannot be read": {seen: Seen{Record: badRecord, Leases: []Item[*Lease]{leased("a", 0, 9)}},
+		"removed":        {seen: Snapshot{Record: recorded(nil, nil)}, code: wire.ServiceNotFound},
+		"record cannot be read": {seen: Snapshot{Record: badRecord, Leases: []Item[*Lease]{leased("a", 0, 9)}},
 			code: wire.CorruptRecord},
 
-		"static":            {seen: Seen{Record: recorded(staticSource, nil)}, now: 100, status: "fresh", backends: "mgs0 mgs1"},
-		"static of nothing": {seen: Seen{Record: recorded(&wire.Source{Static: map[string]string{}}, nil)}, status: "fresh"},
-		"static, blind": {seen: Seen{Record: recorded(staticSource, nil)}, doubt: blind(3), now: 10, status: "stale", backends: "mgs0 mgs1", age: 7,
+		"static":            {seen: Snapshot{Record: recorded(staticSource, nil)}, now: 100, status: "fresh", backends: "mgs0 mgs1"},
+		"static of nothing": {seen: Snapshot{Record: recorded(&wire.Source{Static: map[string]string{}}, nil)}, status: "fresh"},
+		"static, blind": {seen: Snapshot{Record: recorded(staticSource, nil)}, doubt: blind(3), now: 10, status: "stale", backends: "mgs0 mgs1", age: 7,
 			reason: "blind"},
 
-		"leases, none":              {seen: Seen{Record: recorded(leasesSource, nil)}, status: "fresh"},
-		"leases without a record":   {seen: Seen{Leases: []Item[*Lease]{leased("a", 0, 9)}}, status: "fresh", backends: "a"},
-		"leases of a removed":       {seen: Seen{Record: recorded(nil, nil), Leases: []Item[*Lease]{leased("a", 0, 9)}}, status: "fresh", backends: "a"},
-		"lease just before its end": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2)}}, now: 1.99, status: "fresh", backends: "a"},
-		"lease at its end, and nobody has ended it": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2)}}, now: 2, status: "stale", backends: "a",
+		"leases, none":              {seen: Snapshot{Record: recorded(leasesSource, nil)}, status: "fresh"},
+		"leases without a record":   {seen: Snapshot{Leases: []Item[*Lease]{leased("a", 0, 9)}}, status: "fresh", backends: "a"},
+		"leases of a removed":       {seen: Snapshot{Record: recorded(nil, nil), Leases: []Item[*Lease]{leased("a", 0, 9)}}, status: "fresh", backends: "a"},
+		"lease just before its end": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2)}}, now: 1.99, status: "fresh", backends: "a"},
+		"lease at its end, and nobody has ended it": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2)}}, now: 2, status: "stale", backends: "a",
 			reason: "possibly because of an outage"},
-		"last lease ended, no record": {seen: Seen{Leases: []Item[*Lease]{ended(leased("a", 0, 2))}}, now: 2,
+		"last lease ended, no record": {seen: Snapshot{Leases: []Item[*Lease]{ended(leased("a", 0, 2))}}, now: 2,
 			status: "fresh"},
-		"one lease not renewed": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30), leased("c", 0, 1)}}, now: 3,
+		"one lease not renewed": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30), leased("c", 0, 1)}}, now: 3,
 			status: "stale", backends: "a b c", age: 2, reason: "possibly because of an outage"},
-		"ended": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{ended(leased("a", 0, 30)), leased("b", 0, 30)}}, status: "fresh", backends: "b"},
-		"leases, blind: who was live then": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30)}},
+		"ended": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{ended(leased("a", 0, 30)), leased("b", 0, 30)}}, status: "fresh", backends: "b"},
+		"leases, blind: who was live then": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30)}},
 			doubt: blind(1), now: 100, status: "stale", backends: "a b", age: 99, reason: "blind"},
-		"leases, blind: who had not renewed by then": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30)}},
+		"leases, blind: who had not renewed by then": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30)}},
 			doubt: blind(3), now: 100, status: "stale", backends: "a b", age: 98, reason: "blind"},
-		"leases, never seen": {seen: Seen{Record: recorded(leasesSource, nil)}, doubt: never, now: 1, code: wire.NotResolvedYet},
-		"a lease cannot be read": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 9), unreadable("b")}},
+		"leases, never seen": {seen: Snapshot{Record: recorded(leasesSource, nil)}, doubt: never, now: 1, code: wire.NotResolvedYet},
+		"a lease cannot be read": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 9), unreadable("b")}},
 			status: "fresh", backends: "a", incomplete: true, reason: "backend b"},
-		"only a lease that cannot be read": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{unreadable("b")}}, code: wire.CorruptRecord},
-		"an old lease and one that cannot be read": {seen: Seen{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{ended(leased("a", 0, 2)), unreadable("b")}}, now: 3,
+		"only a lease that cannot be read": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{unreadable("b")}}, code: wire.CorruptRecord},
+		"an old lease and one that cannot be read": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{ended(leased("a", 0, 2)), unreadable("b")}}, now: 3,
 			code: wire.CorruptRecord},
 
-		"dns, never":            {seen: Seen{Record: recorded(dnsSource, nil)}, code: wire.NotResolvedYet},
-		"dns, first answer due": {seen: Seen{Record: recorded(dnsSource, nil), Copied: copyOf(dnsSource, "unresolved", 0, 0, "SERVFAIL")}, code: wire.NotResolvedYet, reason: "SERVFAIL"},
-		"dns, first answer due, nobody asks": {seen: Seen{Record: recorded(dnsSource, nil), Copied: gone(copyOf(dnsSource, "unresolved", 0, 0, "SERVFAIL"))},
+		"dns, never":            {seen: Snapshot{Record: recorded(dnsSource, nil)}, code: wire.NotResolvedYet},
+		"dns, first answer due": {seen: Snapshot{Record: recorded(dnsSource, nil), Copied: copyOf(dnsSource, "unresolved", 0, 0, "SERVFAIL")}, code: wire.NotResolvedYet, reason: "SERVFAIL"},
+		"dns, first answer due, nobody asks": {seen: Snapshot{Record: recorded(dnsSource, nil), Copied: gone(copyOf(dnsSource, "unresolved", 0, 0, "SERVFAIL"))},
 			code: wire.NotResolvedYet, reason: "no replica"},
-		"dns": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 500, 5*time.Second, "", "a", "c")},
+		"dns": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 500, 5*time.Second, "", "a", "c")},
 			now: 1, status: "fresh", backends: "a c", age: 1.5},
-		"dns, said to be empty": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "")},
+		"dns, said to be empty": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "")},
 			now: 1, status: "fresh", age: 1},
-		"dns, some kept": {seen: Seen{Record: recorded(dnsSource, last), Copied: func() *Item[*Copied] {
+		"dns, some kept": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: func() *Item[*Published] {
 			c := copyOf(dnsSource, "fresh", 0, 5*time.Second, "b: SERVFAIL", "a", "b")
 			c.Value.Complete = false
 			return c
 		}()}, now: 1, status: "fresh", backends: "a b", age: 1, incomplete: true, reason: "b: SERVFAIL"},
-		"dns, TTL over, the next under way": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "", "a")},
+		"dns, TTL over, the next under way": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "", "a")},
 			now: 6.5, status: "fresh", backends: "a", age: 6.5},
-		"dns, 2 s after its TTL": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "", "a")},
+		"dns, 2 s after its TTL": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "", "a")},
 			now: 7, status: "stale", backends: "a", age: 7, reason: "expired and was not refreshed"},
-		"dns, 2 s after its TTL, age counted from the answer": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 6000, 5*time.Second, "", "a")},
+		"dns, 2 s after its TTL, age counted from the answer": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 6000, 5*time.Second, "", "a")},
 			now: 1, status: "stale", backends: "a", age: 7, reason: "expired and was not refreshed"},
-		"dns, failing": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "stale", 60_000, 5*time.Second, "SERVFAIL", "a")},
+		"dns, failing": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "stale", 60_000, 5*time.Second, "SERVFAIL", "a")},
 			now: 10, status: "stale", backends: "a", age: 70, reason: "SERVFAIL"},
-		"dns, nobody resolves": {seen: Seen{Record: recorded(dnsSource, last), Copied: gone(copyOf(dnsSource, "fresh", 0, time.Minute, "", "a"))},
+		"dns, nobody resolves": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: gone(copyOf(dnsSource, "fresh", 0, time.Minute, "", "a"))},
 			now: 12, status: "stale", backends: "a", age: 12, reason: "no replica is resolving"},
-		"dns, copy of another source": {seen: Seen{Record: recorded(dnsSource, nil), Copied: copyOf(otherSource, "fresh", 0, time.Minute, "", "a")}, code: wire.NotResolvedYet},
-		"dns, copy of another source, remembered": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(otherSource, "fresh", 0, time.Minute, "", "c")},
+		"dns, copy of another source": {seen: Snapshot{Record: recorded(dnsSource, nil), Copied: copyOf(otherSource, "fresh", 0, time.Minute, "", "a")}, code: wire.NotResolvedYet},
+		"dns, copy of another source, remembered": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(otherSource, "fresh", 0, time.Minute, "", "c")},
 			status: "stale", backends: "a b", age: 60, reason: "no replica is resolving"},
-		"dns, copy cannot be read": {seen: Seen{Record: recorded(dnsSource, last), Copied: badCopy}, status: "stale", backends: "a b", age: 60, reason: "no replica is resolving"},
-		"dns, copy never seen":     {seen: Seen{Record: recorded(dnsSource, last)}, doubt: never, now: 1, status: "stale", backends: "a b", age: 61, reason: "blind"},
-		"dns, blind": {seen: Seen{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, time.Minute, "", "a")}, doubt: blind(9), now: 10,
+		"dns, copy cannot be read": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: badCopy}, status: "stale", backends: "a b", age: 60, reason: "no replica is resolving"},
+		"dns, copy never seen":     {seen: Snapshot{Record: recorded(dnsSource, last)}, doubt: never, now: 1, status: "stale", backends: "a b", age: 61, reason: "blind"},
+		"dns, blind": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, time.Minute, "", "a")}, doubt: blind(9), now: 10,
 			status: "stale", backends: "a", age: 10, reason: "blind"},
-		"dns, blind, first answer due": {seen: Seen{Record: recorded(dnsSource, nil)}, doubt: blind(9), now: 10, code: wire.NotResolvedYet, reason: "blind"},
+		"dns, blind, first answer due": {seen: Snapshot{Record: recorded(dnsSource, nil)}, doubt: blind(9), now: 10, code: wire.NotResolvedYet, reason: "blind"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.seen.Service = "mgs"
 			now := at(c.now)
-			a, err := Judge(c.seen, c.doubt, now)
+			a, err := Evaluate(c.seen, c.doubt, now)
 			if c.code != "" {
 				if e := wire.AsError(err); err == nil || e.Code != c.code || !strings.Contains(e.Message, c.reason) {
 					t.Fatalf("got %+v, %v; want %s that says %q", a, err, c.code, c.reason)
@@ -233,11 +233,11 @@ func TestTold_IsOver(t *testing.T) {
 		{"before its end", leased("a", 0, 2), 3, 1.9, false}, {"at its end", leased("a", 0, 2), 3, 2, true},
 		{"another revision", leased("a", 0, 2), 4, 9, false}, {"cannot be read", unreadable("b"), 9, 9, false},
 	} {
-		told := &Told{Open: Open{lastProbe: at(c.now), openedAt: at(-9)}}
-		if got := told.IsOver(c.lease, c.revision, at(c.now)); got != c.want {
+		told := &LatestProbe{RenewalWindow: RenewalWindow{lastProbe: at(c.now), openedAt: at(-9)}}
+		if got := told.Expired(c.lease, c.revision, at(c.now)); got != c.want {
 			t.Errorf("%s: %t", c.what, got)
 		}
-		if (*Told)(nil).IsOver(c.lease, c.revision, at(c.now)) {
+		if (*LatestProbe)(nil).Expired(c.lease, c.revision, at(c.now)) {
 			t.Errorf("%s: over, and nobody knows when leases were open", c.what)
 		}
 	}

@@ -27,14 +27,14 @@ func TestLeaseHoldsWhateverClocksShow(t *testing.T) {
 		for _, written := range []int64{0, hour, -hour} {
 			l := leased("a", 0, 10)
 			l.Value.ExpiresAt = at(10).Add(time.Duration(written) * time.Second).UTC()
-			seen := Seen{Service: "mgs", Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{l}}
+			seen := Snapshot{Service: "mgs", Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{l}}
 			for after, want := range map[float64]int{0.1: 1, 9.9: 1, 10: 0, 4000: 0} {
 				now := stepWallClock(at(after), set)
-				a, err := Judge(seen, Doubt{}, now)
+				a, err := Evaluate(seen, Staleness{}, now)
 				if err != nil || (a.Status == wire.StatusFresh) != (want == 1) {
 					t.Errorf("clock set by %d s, %v s after it was stored: %s, %v", set, after, a.Status, err)
 				}
-				if over := (&Told{Open: Open{lastProbe: now, openedAt: start}}).IsOver(l, 3, now); over != (want == 0) {
+				if over := (&LatestProbe{RenewalWindow: RenewalWindow{lastProbe: now, openedAt: start}}).Expired(l, 3, now); over != (want == 0) {
 					t.Errorf("clock set by %d s, %v s after it was stored: expired is %t", set, after, over)
 				}
 				if want == 1 && a.Backends[0].ExpiresAt.Sub(now.Round(0)).Round(time.Millisecond) != at(10).Sub(at(after)).Round(time.Millisecond) {

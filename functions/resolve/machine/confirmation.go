@@ -13,15 +13,15 @@ import (
 // service's durable record, so that lookups can report the age of that answer after all replicas
 // (Muster's server processes) have been down. The other stored data cannot provide this time: the
 // record is written only when the answer changes, and the copy of the answer that is published for
-// clients ([Copied]) expires seconds after the last replica stops. A confirmation is a separate,
+// clients ([Published]) expires seconds after the last replica stops. A confirmation is a separate,
 // long-lived key in the KV bucket of published answers.
 const (
 	// confirmInterval is the minimum time between two confirmation writes for a service (3 s). A
 	// confirmation can therefore miss the latest DNS replies, so that the answer appears older than
 	// it is, but never younger.
 	confirmInterval = wire.CopyRefresh
-	// ConfirmedKept is the TTL of a confirmation key (30 days).
-	ConfirmedKept = leaseRetention
+	// ConfirmationTTL is the TTL of a confirmation key (30 days).
+	ConfirmationTTL = leaseRetention
 )
 
 // Confirmed is the stored form of a confirmation.

@@ -37,7 +37,7 @@ func stateFromRecord(r *Record, observed time.Time) dnsState {
 // stateFromPublished returns the initial state from the previous resolver's published answer c,
 // which was written at time stored and has not expired. Unlike in stateFromRecord, the answer keeps
 // its status, so a change of resolver does not make it stale.
-func stateFromPublished(c *Copied, stored time.Time) dnsState {
+func stateFromPublished(c *Published, stored time.Time) dnsState {
 	return dnsState{
 		hasAnswer: true, backends: c.Backends, complete: c.Complete, observed: stored.Add(-time.Duration(c.AgeMS) * time.Millisecond),
 		ttl: c.ttl, status: c.Status, reason: c.Reason,

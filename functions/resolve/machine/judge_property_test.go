@@ -13,8 +13,8 @@ import (
 )
 
 // drawSeen draws an arbitrary snapshot of a service, which may be inconsistent or corrupt.
-func drawSeen(t *rapid.T) Seen {
-	s := Seen{Service: "mgs"}
+func drawSeen(t *rapid.T) Snapshot {
+	s := Snapshot{Service: "mgs"}
 	some := func(label string) []string {
 		return rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"a", "b", "c"}), 0, 3, rapid.ID[string]).Draw(t, label)
 	}
@@ -54,11 +54,11 @@ func drawSeen(t *rapid.T) Seen {
 func TestJudgeNeverSaysNothingIsThereUnlessItIsSaid(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, now := drawSeen(t), at(rapid.Float64Range(0, 30).Draw(t, "now"))
-		d := Doubt{}
+		d := Staleness{}
 		if rapid.Bool().Draw(t, "blind") {
-			d = Doubt{Why: errors.New("blind"), Since: at(rapid.Float64Range(-10, 0).Draw(t, "since")), Never: rapid.Bool().Draw(t, "never seen")}
+			d = Staleness{Why: errors.New("blind"), Since: at(rapid.Float64Range(-10, 0).Draw(t, "since")), Never: rapid.Bool().Draw(t, "never seen")}
 		}
-		a, err := Judge(s, d, now)
+		a, err := Evaluate(s, d, now)
 		if err != nil {
 			code := wire.AsError(err).Code
 			if code == wire.ServiceNotFound && s.kind() != "" {
@@ -120,7 +120,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
 		now := start
-		s := Seen{Service: "mgs"}
+		s := Snapshot{Service: "mgs"}
 		if l, err := DecodeLease(value); err == nil {
 			if l.ttl < minTTL || l.ttl > MaxTTL || l.Address == "" {
 				t.Errorf("a lease of %v for %q", l.ttl, l.Address)
@@ -138,13 +138,13 @@ func FuzzDecode(f *testing.F) {
 			}
 			s.Record = &Item[*Record]{Key: "mgs", Value: r}
 		}
-		if c, err := DecodeCopied(value); err == nil {
+		if c, err := DecodePublished(value); err == nil {
 			if s.Record != nil {
 				c.Of = s.Record.Value.sourceID
 			}
-			s.Copied = &Item[*Copied]{Key: "mgs", Value: c, Stored: now}
+			s.Copied = &Item[*Published]{Key: "mgs", Value: c, Stored: now}
 		}
-		if a, err := Judge(s, Doubt{}, now); err == nil {
+		if a, err := Evaluate(s, Staleness{}, now); err == nil {
 			var out wire.Answer
 			if raw := a.AppendJSON(nil); json.Unmarshal(raw, &out) != nil || out.AgeMS < 0 {
 				t.Errorf("an answer that cannot be read: %s", raw)

@@ -40,8 +40,8 @@ const leaseRetention = 30 * 24 * time.Hour
 // EndedTTL is the key TTL of an ended lease. It is the shortest TTL that NATS supports.
 const EndedTTL = time.Second
 
-// Kept returns the TTL with which the lease's key is written.
-func (l *Lease) Kept() time.Duration {
+// KeyTTL returns the TTL with which the lease's key is written.
+func (l *Lease) KeyTTL() time.Duration {
 	if l.Ended {
 		return EndedTTL
 	}

@@ -12,86 +12,86 @@ import (
 // outage that prevented its renewal. One of the replicas (the processes that serve service
 // discovery) therefore periodically writes a probe, a value at least as large as a renewal, to one
 // key in the lease bucket. A stored probe shows that renewals could be stored at that time. The
-// probes define the renewal window ([Open]), the latest period without an outage.
+// probes define the renewal window ([RenewalWindow]), the latest period without an outage.
 
 const (
 	// followerDelay is the minimum extra time that a replica waits before it writes a probe or ends
 	// a lease. The resolver (the replica elected to query DNS) does not wait, so normally only it
 	// writes.
 	followerDelay = 200 * time.Millisecond
-	// OpenAgain is the delay before [Keeper.Look] is called again after the write of a probe has
+	// ProbeRetry is the delay before [Expirer.Reconcile] is called again after the write of a probe has
 	// failed, or when the snapshot of the leases may be out of date.
-	OpenAgain = 100 * time.Millisecond
-	// maxCheckInterval is the longest time between two calls of [Keeper.Look]. It is shorter than
+	ProbeRetry = 100 * time.Millisecond
+	// maxCheckInterval is the longest time between two calls of [Expirer.Reconcile]. It is shorter than
 	// any lease's TTL, so Look sees a new lease before that lease expires.
 	maxCheckInterval = minTTL / 2
 )
 
-// Keeper is one replica's state for expiring leases. It schedules probes, and ends a lease only
+// Expirer is one replica's state for expiring leases. It schedules probes, and ends a lease only
 // after a probe was stored at or after the lease's deadline. An outage alone therefore ends no
 // lease, and replicas that have observed the same probe agree on which leases have expired.
-type Keeper struct {
+type Expirer struct {
 	delay           time.Duration // this replica's extra wait while it is not the resolver; see followerDelay
 	started         time.Time     // when this replica started
-	localWindow     Open          // window assumed while there are no leases, and hence no probes
+	localWindow     RenewalWindow // window assumed while there are no leases, and hence no probes
 	lastRejected    time.Time     // when the server last rejected a probe
 	revisionUnknown bool          // the last probe was not confirmed as stored, so the key's revision must be reread
 	probeSize       int           // bytes to pad a probe to: the size of the largest renewal
 	tooLargeSize    int           // a size known to exceed the bucket's value limit; 0 if none
 }
 
-// NewKeeper returns the Keeper for a replica that started at the given time. rand is a random
+// NewExpirer returns the Keeper for a replica that started at the given time. rand is a random
 // number in [0, 1) that staggers the replicas' writes.
-func NewKeeper(started time.Time, rand float64) Keeper {
-	return Keeper{started: started, delay: followerDelay + time.Duration(rand*float64(followerDelay))}
+func NewExpirer(started time.Time, rand float64) Expirer {
+	return Expirer{started: started, delay: followerDelay + time.Duration(rand*float64(followerDelay))}
 }
 
-// Told is the latest probe that a replica has observed. A nil *Told means that there is none.
-type Told struct {
-	Open                 // the window that the probe reports
-	Revision   uint64    // revision of the probe key
-	serverTime time.Time // server's timestamp; zero for our own probe until the watch delivers it
+// LatestProbe is the latest probe that a replica has observed. A nil *Told means that there is none.
+type LatestProbe struct {
+	RenewalWindow           // the window that the probe reports
+	Revision      uint64    // revision of the probe key
+	serverTime    time.Time // server's timestamp; zero for our own probe until the watch delivers it
 }
 
-// Hear returns the latest probe after the watch has delivered r, a revision of the probe key.
+// Observe returns the latest probe after the watch has delivered r, a revision of the probe key.
 // stored is when r was written, on this process's clock. For a delete marker or a redelivered
 // revision Hear returns t itself, so that rereading a probe does not make it appear newer. If r
 // cannot be decoded, Hear returns an error together with a Told whose window is unknown.
-func (t *Told) Hear(r wire.Revision, stored time.Time) (*Told, error) {
+func (t *LatestProbe) Observe(r wire.Revision, stored time.Time) (*LatestProbe, error) {
 	if r.Marker || t != nil && t.Revision == r.Revision && t.serverTime.Equal(r.Time) {
 		return t, nil
 	}
 	o, err := decodeProbe(r.Value, stored, r.Time)
-	return &Told{o, r.Revision, r.Time}, err
+	return &LatestProbe{o, r.Revision, r.Time}, err
 }
 
 // window returns the renewal window according to the probe, or the unknown window if t is nil.
-func (t *Told) window() Open {
+func (t *LatestProbe) window() RenewalWindow {
 	if t == nil {
-		return Open{}
+		return RenewalWindow{}
 	}
-	return t.Open
+	return t.RenewalWindow
 }
 
-// IsOver reports whether lease l has expired, although its key still exists. It returns false if l
+// Expired reports whether lease l has expired, although its key still exists. It returns false if l
 // is corrupt or is not at the given revision.
-func (t *Told) IsOver(l Item[*Lease], revision uint64, now time.Time) bool {
+func (t *LatestProbe) Expired(l Item[*Lease], revision uint64, now time.Time) bool {
 	return l.Revision == revision && l.Err == nil && t.window().isExpired(l, now)
 }
 
-// Leases is the input of [Keeper.Look]: a replica's snapshot of the leases of all services.
+// Leases is the input of [Expirer.Reconcile]: a replica's snapshot of the leases of all services.
 type Leases struct {
 	All      iter.Seq[Item[*Lease]]
-	Blind    bool  // the snapshot may be out of date, for example while disconnected
-	Told     *Told // the latest probe; nil if none was observed
-	Resolves bool  // this replica is the resolver
+	Blind    bool         // the snapshot may be out of date, for example while disconnected
+	Told     *LatestProbe // the latest probe; nil if none was observed
+	Resolves bool         // this replica is the resolver
 	Now      time.Time
 }
 
-// Chores lists the actions that the caller of [Keeper.Look] must execute, in field order.
-type Chores struct {
+// Actions lists the actions that the caller of [Expirer.Reconcile] must execute, in field order.
+type Actions struct {
 	End  []End     // expired leases to mark as ended
-	Tell bool      // write a probe, built with [Keeper.Word]
+	Tell bool      // write a probe, built with [Expirer.NextProbe]
 	Next time.Time // when to call Look again; ignored if Tell is set
 }
 
@@ -102,17 +102,17 @@ type End struct {
 	Follows uint64 // expected revision of the key, so that a concurrent renewal wins
 }
 
-// Look checks all leases. It returns the Keeper's next state and the actions to execute.
-func (k Keeper) Look(in Leases) (Keeper, Chores) {
+// Reconcile checks all leases. It returns the Keeper's next state and the actions to execute.
+func (k Expirer) Reconcile(in Leases) (Expirer, Actions) {
 	if in.Blind {
-		return k, Chores{Next: in.Now.Add(OpenAgain)}
+		return k, Actions{Next: in.Now.Add(ProbeRetry)}
 	}
 	delay := k.delay
 	if in.Resolves {
 		delay = 0
 	}
 	if k.localWindow.lastProbe.IsZero() && in.Told == nil { // No probe exists yet: assume a window since startup.
-		k.localWindow = Open{lastProbe: k.started, openedAt: k.started}
+		k.localWindow = RenewalWindow{lastProbe: k.started, openedAt: k.started}
 	}
 	window, next, anyLive, needsProbe, maxUnknownBytes := in.Told.window(), in.Now.Add(maxCheckInterval), false, false, 0
 	var expired []Item[*Lease]
@@ -133,7 +133,7 @@ func (k Keeper) Look(in Leases) (Keeper, Chores) {
 	}
 	if !anyLive {
 		k.localWindow = idleWindow(in.Now)
-		return k, Chores{Next: in.Now.Add(maxCheckInterval)}
+		return k, Actions{Next: in.Now.Add(maxCheckInterval)}
 	}
 	// Make the probe as large as the largest renewal. A renewal stores the lease and an idempotency
 	// record for detecting retries. Both contain the unknown JSON fields, so those count twice.
@@ -141,7 +141,7 @@ func (k Keeper) Look(in Leases) (Keeper, Chores) {
 		k.probeSize = min(k.probeSize, k.tooLargeSize/2)
 	}
 	probeDue := window.lastProbe.Add(probeInterval + delay)
-	chores := Chores{Tell: needsProbe || !in.Now.Before(probeDue), Next: earlier(next, probeDue)}
+	chores := Actions{Tell: needsProbe || !in.Now.Before(probeDue), Next: earlier(next, probeDue)}
 	if in.Now.Before(probeDue) { // End leases only if no periodic probe is overdue.
 		chores.End = endWrites(expired)
 	}
@@ -165,19 +165,19 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// Word is a probe that is ready to be written.
-type Word struct {
-	Value     []byte // the encoded, padded probe
-	Follows   uint64 // expected revision of the probe key
-	Unsure    bool   // Follows may be wrong: read the key first, and write only if it is absent or at Follows
-	createdAt time.Time
-	Open      // the window that the probe reports
+// Probe is a probe that is ready to be written.
+type Probe struct {
+	Value         []byte // the encoded, padded probe
+	Follows       uint64 // expected revision of the probe key
+	Unsure        bool   // Follows may be wrong: read the key first, and write only if it is absent or at Follows
+	createdAt     time.Time
+	RenewalWindow // the window that the probe reports
 }
 
-// Word builds the probe that follows last, which may be nil. now is the current time on this
+// NextProbe builds the probe that follows last, which may be nil. now is the current time on this
 // process's clock, and serverNow is the same instant on the NATS server's clock.
-func (k Keeper) Word(last *Told, now, serverNow time.Time) Word {
-	w := Word{Unsure: last == nil || k.revisionUnknown, createdAt: now, Open: last.window().withLocal(k.localWindow, k.lastRejected, now)}
+func (k Expirer) NextProbe(last *LatestProbe, now, serverNow time.Time) Probe {
+	w := Probe{Unsure: last == nil || k.revisionUnknown, createdAt: now, RenewalWindow: last.window().withLocal(k.localWindow, k.lastRejected, now)}
 	if last != nil {
 		w.Follows = last.Revision
 	}
@@ -185,34 +185,34 @@ func (k Keeper) Word(last *Told, now, serverNow time.Time) Word {
 	return w
 }
 
-// Told returns w as the latest probe, after w was stored at the given revision.
-func (w Word) Told(revision uint64) *Told {
-	t := &Told{Open: w.Open, Revision: revision}
+// Stored returns w as the latest probe, after w was stored at the given revision.
+func (w Probe) Stored(revision uint64) *LatestProbe {
+	t := &LatestProbe{RenewalWindow: w.RenewalWindow, Revision: revision}
 	t.lastProbe = w.createdAt
 	return t
 }
 
-// Fate is the result of writing a probe.
-type Fate int
+// ProbeResult is the result of writing a probe.
+type ProbeResult int
 
 // The results of writing a probe. Only Refused counts as an outage, because only it implies that a
 // renewal would have failed too.
 const (
-	Taken     Fate = iota + 1 // the probe was stored
-	Overtaken                 // the key was changed or removed concurrently, or no reply came
-	TooLarge                  // the probe exceeds the bucket's value limit; stored leases do not, so the probe must shrink
-	Refused                   // any other failure, such as a full bucket
+	ProbeStored   ProbeResult = iota + 1 // the probe was stored
+	ProbeConflict                        // the key was changed or removed concurrently, or no reply came
+	ProbeTooLarge                        // the probe exceeds the bucket's value limit; stored leases do not, so the probe must shrink
+	ProbeRefused                         // any other failure, such as a full bucket
 )
 
 // Wrote returns the Keeper's state after an attempt to write probe w.
-func (k Keeper) Wrote(w Word, fate Fate) Keeper {
-	k.revisionUnknown = fate != Taken
+func (k Expirer) Wrote(w Probe, fate ProbeResult) Expirer {
+	k.revisionUnknown = fate != ProbeStored
 	switch fate {
-	case TooLarge:
+	case ProbeTooLarge:
 		k.tooLargeSize = len(w.Value)
-	case Refused:
+	case ProbeRefused:
 		k.lastRejected = w.createdAt
-	case Taken, Overtaken:
+	case ProbeStored, ProbeConflict:
 	}
 	return k
 }

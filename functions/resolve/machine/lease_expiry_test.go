@@ -10,7 +10,7 @@ import (
 	"muster/wire"
 )
 
-// expirySim simulates replicas that run a [Keeper] over leases that are never renewed, although
+// expirySim simulates replicas that run a [Expirer] over leases that are never renewed, although
 // they could be whenever a replica is up and the server accepts probes. Time passes only in
 // advance.
 type expirySim struct {
@@ -26,8 +26,8 @@ type expirySim struct {
 }
 
 type simReplica struct {
-	Keeper
-	latestProbe *Told
+	Expirer
+	latestProbe *LatestProbe
 	up          bool
 }
 
@@ -61,14 +61,14 @@ func newExpirySim(t failer, replicas, leases int) *expirySim {
 
 // start starts replica i and delivers the latest stored probe to it.
 func (k *expirySim) start(i int) {
-	k.replicas[i] = simReplica{Keeper: NewKeeper(k.now, 0), up: true}
+	k.replicas[i] = simReplica{Expirer: NewExpirer(k.now, 0), up: true}
 	if k.probe != nil {
 		k.deliverProbe(i)
 	}
 }
 
 func (k *expirySim) deliverProbe(i int) {
-	told, err := k.replicas[i].latestProbe.Hear(*k.probe, k.probe.Time)
+	told, err := k.replicas[i].latestProbe.Observe(*k.probe, k.probe.Time)
 	if err != nil {
 		k.Fatalf("%v", err)
 	}
@@ -101,8 +101,8 @@ func (k *expirySim) advance(d time.Duration) {
 
 func (k *expirySim) runReplica(i int) {
 	r := &k.replicas[i]
-	next, chores := r.Look(Leases{All: slices.Values(k.leases), Told: r.latestProbe, Resolves: i == 0, Now: k.now})
-	r.Keeper = next
+	next, chores := r.Reconcile(Leases{All: slices.Values(k.leases), Told: r.latestProbe, Resolves: i == 0, Now: k.now})
+	r.Expirer = next
 	for _, end := range chores.End {
 		at := slices.IndexFunc(k.leases, func(l Item[*Lease]) bool { return l.Key == end.Key })
 		if l := k.leases[at]; k.renewable[at] < l.Value.ttl {
@@ -115,14 +115,14 @@ func (k *expirySim) runReplica(i int) {
 	if !chores.Tell {
 		return
 	}
-	probe := r.Word(r.latestProbe, k.now, k.now)
+	probe := r.NextProbe(r.latestProbe, k.now, k.now)
 	if k.rejects != rejectNone {
-		r.Keeper = r.Wrote(probe, Refused)
+		r.Expirer = r.Wrote(probe, ProbeRefused)
 		return
 	}
 	k.revision++
 	k.probe = &wire.Revision{Key: wire.KeyOpen, Revision: k.revision, Value: probe.Value, Time: k.now}
-	r.Keeper = r.Wrote(probe, Taken)
+	r.Expirer = r.Wrote(probe, ProbeStored)
 	for i := range k.replicas {
 		if k.replicas[i].up {
 			k.deliverProbe(i)

@@ -61,8 +61,8 @@ func TestLease(t *testing.T) {
 			if l.Ended {
 				want = EndedTTL
 			}
-			if l.Kept() != want || want < time.Second {
-				t.Errorf("stored for %v", l.Kept())
+			if l.KeyTTL() != want || want < time.Second {
+				t.Errorf("stored for %v", l.KeyTTL())
 			}
 		})
 	}

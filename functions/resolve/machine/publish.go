@@ -12,19 +12,19 @@ import (
 // DNS and publish answers) executes up to three writes to NATS KV buckets, in this order:
 //
 //  1. the durable service record, if the set of backends has changed;
-//  2. the published answer ([Copied]), an expiring key that replicas and clients watch;
+//  2. the published answer ([Published]), an expiring key that replicas and clients watch;
 //  3. the confirmation ([Confirmed]), which stores when DNS last returned the answer.
 //
 // With this order, a reader of the published answer also finds the updated record, unless the write
 // of the record failed. In that case the answer is still published, but not confirmed.
 type Write struct {
-	Of       string // ID of the source that produced the answer; see [SourceOf]
+	Of       string // ID of the source that produced the answer; see [SourceID]
 	Record   *Found // answer to save in the record; nil to skip that write
 	Follows  uint64 // revision of the published answer that the compare-and-set write expects
 	Sure     bool   // Follows is valid; if false, read the revision first
 	Confirms bool   // write the confirmation too
 
-	published Copied
+	published Published
 	age       time.Duration // age of the answer at createdAt
 	createdAt time.Time     // when this Write was created
 	observed  time.Time     // when the source produced the answer
@@ -58,12 +58,12 @@ type Stored struct {
 // publish returns the next state of the service, and a Write for answer a. in is the resolver's
 // current snapshot of the service. The Write is nil if none is needed, another one is in flight, or
 // this replica is no longer the resolver (in.Held is false).
-func (s Service) publish(a Answer, in Sight) (Service, *Write) {
+func (s Service) publish(a Answer, in Observation) (Service, *Write) {
 	set := Found{Backends: a.Backends, Complete: a.complete, ObservedAt: a.observed.UTC()}
 	if s.writing || !in.Held || !s.needsWrite(a, set, in.Now) {
 		return s, nil
 	}
-	w := &Write{Of: s.sourceID, Follows: s.publishedRevision, Sure: s.revisionKnown, age: a.age, createdAt: in.Now, observed: a.observed, published: Copied{Copy: wire.Copy[Backend]{
+	w := &Write{Of: s.sourceID, Follows: s.publishedRevision, Sure: s.revisionKnown, age: a.age, createdAt: in.Now, observed: a.observed, published: Published{Copy: wire.Copy[Backend]{
 		Service: in.Service, Status: a.Status, Complete: a.complete, Backends: a.Backends, Source: a.source,
 		ObservedAt: set.ObservedAt, Reason: a.reason, Of: s.sourceID,
 	}}}
@@ -95,7 +95,7 @@ func (s Service) needsWrite(a Answer, set Found, now time.Time) bool {
 
 // isRecorded reports whether the service record in snapshot s is readable, has the given source and
 // already holds answer f.
-func (s Seen) isRecorded(sourceID string, f Found) bool {
+func (s Snapshot) isRecorded(sourceID string, f Found) bool {
 	return s.Record != nil && s.Record.Err == nil && s.Record.Value.sourceID == sourceID && s.Record.Value.Answer != nil && s.Record.Value.Answer.equal(f)
 }
 

@@ -9,19 +9,19 @@ import (
 	"muster/wire"
 )
 
-// Copied is a service's published answer: a copy of its service discovery answer (its backends) at
+// Published is a service's published answer: a copy of its service discovery answer (its backends) at
 // the time of writing, with the age and TTL that readers need to decide later whether the answer is
 // still fresh. One elected Muster server process writes it to the key-value bucket
 // [wire.BucketResolved] every few seconds. The key expires if no process rewrites it.
-type Copied struct {
+type Published struct {
 	wire.Copy[Backend]
 
 	ttl time.Duration // parsed from the TTL field; 0 if there is none, as for non-DNS sources
 }
 
-// DecodeCopied decodes and validates a published answer.
-func DecodeCopied(value []byte) (*Copied, error) {
-	c := &Copied{}
+// DecodePublished decodes and validates a published answer.
+func DecodePublished(value []byte) (*Published, error) {
+	c := &Published{}
 	err := json.Unmarshal(value, c)
 	if err == nil {
 		c.ttl, err = c.Lasts() // validates the status, and parses the TTL

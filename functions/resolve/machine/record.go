@@ -50,7 +50,7 @@ func DecodeRecord(value []byte) (*Record, error) {
 	if r.Source != nil && r.Source.Kind() == "" {
 		return nil, fmt.Errorf("decode service record: unknown source kind")
 	}
-	r.sourceID = SourceOf(r.Source)
+	r.sourceID = SourceID(r.Source)
 	return r, nil
 }
 
@@ -64,9 +64,9 @@ func Encode(v any) []byte {
 	return b
 }
 
-// SourceOf returns the ID of a source, which is a hash of its definition, or "" for no source.
+// SourceID returns the ID of a source, which is a hash of its definition, or "" for no source.
 // Answers carry this ID so that they can be discarded when the service is redefined.
-func SourceOf(s *wire.Source) string {
+func SourceID(s *wire.Source) string {
 	if s.Kind() == "" {
 		return ""
 	}
@@ -75,12 +75,12 @@ func SourceOf(s *wire.Source) string {
 }
 
 // Has reports whether s equals the record's current source.
-func (r *Record) Has(s *wire.Source) bool { return r.sourceID == SourceOf(s) }
+func (r *Record) Has(s *wire.Source) bool { return r.sourceID == SourceID(s) }
 
 // Define sets the source. If the source differs from the current one, Define discards the previous
 // answer; the answer of a static source is filled in immediately.
 func (r *Record) Define(s *wire.Source, now time.Time) (changed bool) {
-	sourceID := SourceOf(s)
+	sourceID := SourceID(s)
 	if r.Source != nil && r.sourceID == sourceID {
 		return false
 	}

@@ -68,12 +68,12 @@ func TestRecordThatCannotBeRead(t *testing.T) {
 }
 
 func TestCopied(t *testing.T) {
-	c, err := DecodeCopied([]byte(`{"status":"fresh","ttl":"5s","backends":[{"name":"a","address":"[fd00::1]:80"}],"new_member":1}`))
+	c, err := DecodePublished([]byte(`{"status":"fresh","ttl":"5s","backends":[{"name":"a","address":"[fd00::1]:80"}],"new_member":1}`))
 	if err != nil || c.ttl.Seconds() != 5 || names(c.Backends) != "a" {
 		t.Errorf("got %+v, %v", c, err)
 	}
 	for _, value := range []string{``, `{}`, `{"status":"good"}`, `{"status":"fresh","ttl":"5"}`, `{"status":"fresh","age_ms":"1"}`, `_resolver 8XY`} {
-		if c, err := DecodeCopied([]byte(value)); err == nil {
+		if c, err := DecodePublished([]byte(value)); err == nil {
 			t.Errorf("%s was read as %+v", value, c)
 		}
 	}
@@ -81,7 +81,7 @@ func TestCopied(t *testing.T) {
 
 // What is written panics on nothing: that would end the process, and whichever takes over.
 func TestEncodeOfWhatIsNotText(t *testing.T) {
-	c, err := DecodeCopied(Encode(&Copied{Copy: wire.Copy[Backend]{Status: "stale", Reason: "server caf\xe9 refused"}}))
+	c, err := DecodePublished(Encode(&Published{Copy: wire.Copy[Backend]{Status: "stale", Reason: "server caf\xe9 refused"}}))
 	if err != nil || c.Reason != "server caf\uFFFD refused" {
 		t.Errorf("got %+v, %v", c, err)
 	}

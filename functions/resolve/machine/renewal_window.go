@@ -34,9 +34,9 @@ type probeValue struct {
 	Sent     time.Time `json:"sent,omitzero"`     // when the probe was sent, on the NATS server's clock
 }
 
-// Open is the renewal window: the latest period during which leases could be renewed. Its times are
+// RenewalWindow is the renewal window: the latest period during which leases could be renewed. Its times are
 // on this process's clock. The zero value means that no such period is known.
-type Open struct {
+type RenewalWindow struct {
 	lastProbe time.Time // when the latest probe was stored
 	openedAt  time.Time // when the current window opened
 	closedAt  time.Time // when the previous window closed; zero if unknown
@@ -44,18 +44,18 @@ type Open struct {
 
 // decodeProbe returns the window that a probe describes. stored and serverTime are the time at
 // which the probe was stored, on this process's clock and on the NATS server's clock.
-func decodeProbe(value []byte, stored, serverTime time.Time) (Open, error) {
+func decodeProbe(value []byte, stored, serverTime time.Time) (RenewalWindow, error) {
 	var v probeValue
 	if err := json.Unmarshal(value, &v); err != nil {
-		return Open{}, fmt.Errorf("decode lease renewal probe: %w", err)
+		return RenewalWindow{}, fmt.Errorf("decode lease renewal probe: %w", err)
 	}
 	// A stalled server stores a probe late, and delays renewals just as long. Count that delay as
 	// part of the gap since the previous probe.
 	gap := max(serverTime.Sub(v.Sent), 0) + time.Duration(max(v.QuietMS, 0))*time.Millisecond
 	if !v.Sent.IsZero() && gap > maxProbeGap {
-		return Open{lastProbe: stored, openedAt: stored, closedAt: stored.Add(-gap)}, nil
+		return RenewalWindow{lastProbe: stored, openedAt: stored, closedAt: stored.Add(-gap)}, nil
 	}
-	o := Open{lastProbe: stored, openedAt: stored.Add(-time.Duration(max(v.OpenMS, 0)) * time.Millisecond)}
+	o := RenewalWindow{lastProbe: stored, openedAt: stored.Add(-time.Duration(max(v.OpenMS, 0)) * time.Millisecond)}
 	if v.ClosedMS > 0 {
 		o.closedAt = o.openedAt.Add(-time.Duration(v.ClosedMS) * time.Millisecond)
 	}
@@ -64,7 +64,7 @@ func decodeProbe(value []byte, stored, serverTime time.Time) (Open, error) {
 
 // asOf returns the window at time now. If the latest probe is too old, the window closed at that
 // probe and can reopen no earlier than now.
-func (o Open) asOf(now time.Time) Open {
+func (o RenewalWindow) asOf(now time.Time) RenewalWindow {
 	if now.Sub(o.lastProbe) <= maxProbeGap {
 		return o
 	}
@@ -72,20 +72,22 @@ func (o Open) asOf(now time.Time) Open {
 }
 
 // reopen returns a window that opens at now, after an outage that began at the latest probe.
-func (o Open) reopen(now time.Time) Open {
-	return Open{lastProbe: o.lastProbe, openedAt: now, closedAt: o.lastProbe}
+func (o RenewalWindow) reopen(now time.Time) RenewalWindow {
+	return RenewalWindow{lastProbe: o.lastProbe, openedAt: now, closedAt: o.lastProbe}
 }
 
 // idleWindow returns the window that a replica assumes when it observes no live lease at time now,
 // since no probes are written then. The window starts slightly in the past. A lease that is already
 // stored but has not reached this replica yet then falls inside the window, and gets no extension.
-func idleWindow(now time.Time) Open { return Open{lastProbe: now, openedAt: now.Add(-maxProbeGap)} }
+func idleWindow(now time.Time) RenewalWindow {
+	return RenewalWindow{lastProbe: now, openedAt: now.Add(-maxProbeGap)}
+}
 
 // withLocal returns the window to report in a new probe. It combines o, the window of the latest
 // probe, with this replica's own observations. local is the replica's idleWindow from when it last
 // observed no leases, and lastRejected is when the NATS server last rejected a probe from this
 // replica. A rejection after the latest stored probe counts as an outage.
-func (o Open) withLocal(local Open, lastRejected, now time.Time) Open {
+func (o RenewalWindow) withLocal(local RenewalWindow, lastRejected, now time.Time) RenewalWindow {
 	if local.lastProbe.After(o.lastProbe) { // No probes are written while there are no leases.
 		o = local
 	}
@@ -96,7 +98,7 @@ func (o Open) withLocal(local Open, lastRejected, now time.Time) Open {
 }
 
 // encodeProbe encodes the window as a probe. serverNow is now on the NATS server's clock.
-func (o Open) encodeProbe(now, serverNow time.Time) []byte {
+func (o RenewalWindow) encodeProbe(now, serverNow time.Time) []byte {
 	v := probeValue{Sent: serverNow}
 	if !o.lastProbe.IsZero() {
 		v.QuietMS = now.Sub(o.lastProbe).Milliseconds()
@@ -118,7 +120,7 @@ func pad(value []byte, size int) []byte {
 // since then, the lease expires after its TTL. Otherwise the lease gets, from the reopening, the
 // time it had left when the window closed plus one full TTL, because the backend may need that long
 // to notice that the outage is over.
-func (o Open) expiry(stored time.Time, ttl time.Duration) time.Time {
+func (o RenewalWindow) expiry(stored time.Time, ttl time.Duration) time.Time {
 	if !stored.Before(o.openedAt) {
 		return stored.Add(ttl)
 	}
@@ -131,7 +133,7 @@ func (o Open) expiry(stored time.Time, ttl time.Duration) time.Time {
 
 // deadline returns when lease l should be ended, given the information available at time now. While
 // the window is closed, the result is always in the future.
-func (o Open) deadline(l Item[*Lease], now time.Time) time.Time {
+func (o RenewalWindow) deadline(l Item[*Lease], now time.Time) time.Time {
 	end := l.Stored.Add(l.Value.ttl) // Stored is the time of the last renewal
 	if now.Before(end) {
 		return end
@@ -141,7 +143,7 @@ func (o Open) deadline(l Item[*Lease], now time.Time) time.Time {
 
 // isExpired reports whether the deadline of lease l has passed and a probe was stored at or after
 // the deadline, which proves that the backend could have renewed the lease.
-func (o Open) isExpired(l Item[*Lease], now time.Time) bool {
+func (o RenewalWindow) isExpired(l Item[*Lease], now time.Time) bool {
 	end := o.deadline(l, now)
 	return !now.Before(end) && !o.lastProbe.Before(end)
 }

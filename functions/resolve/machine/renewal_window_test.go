@@ -11,21 +11,21 @@ import (
 func TestOpen(t *testing.T) {
 	second := time.Second
 	for what, c := range map[string]struct {
-		open        Open
+		open        RenewalWindow
 		stored, now float64
 		ttl         time.Duration
 		end         float64 // from when on the lease is over; -1: not for now
 	}{
-		"open all along":                       {Open{lastProbe: at(9), openedAt: at(0)}, 5, 9, 3 * second, 8},
-		"the last word is some time ago":       {Open{lastProbe: at(7), openedAt: at(0)}, 5, 9, 3 * second, 8},
-		"closed since the last word":           {Open{lastProbe: at(6), openedAt: at(0)}, 5, 9, 3 * second, -1},
-		"never heard of":                       {Open{}, 5, 9, 3 * second, -1},
-		"closed when 1 s was left":             {Open{lastProbe: at(20), openedAt: at(20), closedAt: at(7)}, 5, 20, 3 * second, 24},
-		"closed as it was stored":              {Open{lastProbe: at(20), openedAt: at(20), closedAt: at(5)}, 5, 20, 3 * second, 26},
-		"closed when it was over, not ended":   {Open{lastProbe: at(20), openedAt: at(20), closedAt: at(9)}, 5, 20, 3 * second, 23},
-		"closed, nobody knows since when":      {Open{lastProbe: at(20), openedAt: at(20)}, 5, 20, 3 * second, 26},
-		"renewed since they are open again":    {Open{lastProbe: at(24), openedAt: at(20), closedAt: at(7)}, 20, 24, 3 * second, 23},
-		"closed and open again within its ttl": {Open{lastProbe: at(20), openedAt: at(15), closedAt: at(10)}, 5, 20, 60 * second, 65},
+		"open all along":                       {RenewalWindow{lastProbe: at(9), openedAt: at(0)}, 5, 9, 3 * second, 8},
+		"the last word is some time ago":       {RenewalWindow{lastProbe: at(7), openedAt: at(0)}, 5, 9, 3 * second, 8},
+		"closed since the last word":           {RenewalWindow{lastProbe: at(6), openedAt: at(0)}, 5, 9, 3 * second, -1},
+		"never heard of":                       {RenewalWindow{}, 5, 9, 3 * second, -1},
+		"closed when 1 s was left":             {RenewalWindow{lastProbe: at(20), openedAt: at(20), closedAt: at(7)}, 5, 20, 3 * second, 24},
+		"closed as it was stored":              {RenewalWindow{lastProbe: at(20), openedAt: at(20), closedAt: at(5)}, 5, 20, 3 * second, 26},
+		"closed when it was over, not ended":   {RenewalWindow{lastProbe: at(20), openedAt: at(20), closedAt: at(9)}, 5, 20, 3 * second, 23},
+		"closed, nobody knows since when":      {RenewalWindow{lastProbe: at(20), openedAt: at(20)}, 5, 20, 3 * second, 26},
+		"renewed since they are open again":    {RenewalWindow{lastProbe: at(24), openedAt: at(20), closedAt: at(7)}, 20, 24, 3 * second, 23},
+		"closed and open again within its ttl": {RenewalWindow{lastProbe: at(20), openedAt: at(15), closedAt: at(10)}, 5, 20, 60 * second, 65},
 	} {
 		l := leased("a", c.stored, c.ttl.Seconds())
 		end := c.open.deadline(l, at(c.now))
@@ -44,19 +44,19 @@ func TestOpen(t *testing.T) {
 
 // Who was refused a word knows at once that leases are closed; who was not, when the last word is too old.
 func TestOpen_WhoWasRefusedAWordKnowsThatLeasesAreClosed(t *testing.T) {
-	told := Open{lastProbe: at(10), openedAt: at(0)}
+	told := RenewalWindow{lastProbe: at(10), openedAt: at(0)}
 	for what, c := range map[string]struct {
-		told, own Open
+		told, own RenewalWindow
 		refused   float64
-		want      Open
+		want      RenewalWindow
 	}{
-		"never refused":                  {told, Open{}, 0, told},
-		"refused before the last word":   {told, Open{}, 9, told},
-		"refused after the last word":    {told, Open{}, 10.5, Open{lastProbe: at(10), openedAt: at(11), closedAt: at(10)}},
-		"there was no lease until now":   {Open{}, idleWindow(at(10.9)), 0, idleWindow(at(10.9))},
-		"the last word is an hour ago":   {Open{lastProbe: at(-3600), openedAt: at(-7200)}, idleWindow(at(10.9)), 0, idleWindow(at(10.9))},
-		"refused the first of all words": {Open{}, idleWindow(at(10)), 10.5, Open{lastProbe: at(10), openedAt: at(11), closedAt: at(10)}},
-		"nobody has seen anything yet":   {Open{}, Open{}, 0, Open{openedAt: at(11)}},
+		"never refused":                  {told, RenewalWindow{}, 0, told},
+		"refused before the last word":   {told, RenewalWindow{}, 9, told},
+		"refused after the last word":    {told, RenewalWindow{}, 10.5, RenewalWindow{lastProbe: at(10), openedAt: at(11), closedAt: at(10)}},
+		"there was no lease until now":   {RenewalWindow{}, idleWindow(at(10.9)), 0, idleWindow(at(10.9))},
+		"the last word is an hour ago":   {RenewalWindow{lastProbe: at(-3600), openedAt: at(-7200)}, idleWindow(at(10.9)), 0, idleWindow(at(10.9))},
+		"refused the first of all words": {RenewalWindow{}, idleWindow(at(10)), 10.5, RenewalWindow{lastProbe: at(10), openedAt: at(11), closedAt: at(10)}},
+		"nobody has seen anything yet":   {RenewalWindow{}, RenewalWindow{}, 0, RenewalWindow{openedAt: at(11)}},
 	} {
 		if got := c.told.withLocal(c.own, at(c.refused), at(11)); got != c.want {
 			t.Errorf("%s: %+v", what, got)
@@ -66,7 +66,7 @@ func TestOpen_WhoWasRefusedAWordKnowsThatLeasesAreClosed(t *testing.T) {
 
 // A word is as large as it is to be, and means the same.
 func TestOpen_AWordOfAnySizeMeansTheSame(t *testing.T) {
-	told := Open{lastProbe: at(9), openedAt: at(0)}
+	told := RenewalWindow{lastProbe: at(9), openedAt: at(0)}
 	value := pad(told.encodeProbe(at(9), at(9)), minProbeSize)
 	if again, err := decodeProbe(value, at(9), at(9)); err != nil || again != told || len(value) != minProbeSize {
 		t.Errorf("%d bytes are read as %+v, %v", len(value), again, err)
@@ -88,8 +88,8 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 	const step = 100 * time.Millisecond
 	rapid.Check(t, func(t *rapid.T) {
 		type replica struct {
-			Open
-			own     Open
+			RenewalWindow
+			own     RenewalWindow
 			refused time.Time
 			up      bool
 		}
@@ -109,7 +109,7 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				replicas[i].Open = o
+				replicas[i].RenewalWindow = o
 			}
 		}
 		pass := func(now time.Time, noticed bool) {
@@ -128,13 +128,13 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 				for i := range replicas {
 					up := left == 1e9 && i == 0 || left != 1e9 && rapid.Bool().Draw(t, "up")
 					if up && !replicas[i].up { // it starts anew, from what is stored
-						replicas[i] = replica{own: Open{lastProbe: now, openedAt: now}}
+						replicas[i] = replica{own: RenewalWindow{lastProbe: now, openedAt: now}}
 						if stored != nil {
 							o, err := decodeProbe(stored, when, when)
 							if err != nil {
 								t.Fatal(err)
 							}
-							replicas[i].Open, replicas[i].own = o, Open{}
+							replicas[i].RenewalWindow, replicas[i].own = o, RenewalWindow{}
 						}
 					}
 					replicas[i].up = up
@@ -168,7 +168,7 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 				case accepting: // and all that are up hear of it
 					noticed = noticed || r.refused.After(r.lastProbe)
 					hear(word, now)
-					r.Open = known
+					r.RenewalWindow = known
 					r.lastProbe = now
 				case full:
 					r.refused = now

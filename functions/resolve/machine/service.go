@@ -2,11 +2,11 @@
 // backends (network addresses). They come from the service's source: DNS, a static list, or leases
 // (registrations that expire unless the backend renews them). The package has three entry points:
 //
-//   - [Judge] computes the answer to a lookup from the snapshot of a service that a replica
+//   - [Evaluate] computes the answer to a lookup from the snapshot of a service that a replica
 //     (a Muster server process) holds. Start here.
-//   - [Service.Look] runs on the resolver, the one replica that is elected to query DNS and publish
+//   - [Service.Reconcile] runs on the resolver, the one replica that is elected to query DNS and publish
 //     answers. It decides which DNS queries to send and which answers to store.
-//   - [Keeper.Look] runs on every replica. It decides which backend leases have expired.
+//   - [Expirer.Reconcile] runs on every replica. It decides which backend leases have expired.
 //
 // The package is deterministic: the same state, snapshot and time give the same result. An answer
 // is never reported as fresher than the observations behind it. Time during which a lease could not
@@ -27,7 +27,7 @@ const (
 	// have sent the same queries, and each name may be queried only once a second.
 	takeoverDelay = 1200 * time.Millisecond
 	// overdueGrace is how long publishing pauses after a lease has missed its renewal, to give
-	// [Keeper.Look] time to expire the lease. The answer is published as stale only if the lease
+	// [Expirer.Reconcile] time to expire the lease. The answer is published as stale only if the lease
 	// still exists afterwards.
 	overdueGrace = 500 * time.Millisecond
 
@@ -40,9 +40,9 @@ const (
 // operations in flight. The zero value is a service that has not been reconciled yet.
 //
 // The resolver stores each answer in two places: in the durable service record, and as a published
-// answer ([Copied]), a key that expires unless it is rewritten.
+// answer ([Published]), a key that expires unless it is rewritten.
 type Service struct {
-	sourceID string   // hash of the source definition; see [SourceOf]
+	sourceID string   // hash of the source definition; see [SourceID]
 	dnsState dnsState // used for DNS sources only
 
 	lastStatus        string // status of the last answer written; "" before the first Look
@@ -59,33 +59,33 @@ type Service struct {
 	confirmThrottle
 }
 
-// Sight is the input of [Service.Look]: a snapshot of the service and the resolver's own status.
-type Sight struct {
-	Seen            // the snapshot: the service's Record, published answer (Copied) and leases
-	Doubt Doubt     // Doubt.Why is not nil if the snapshot may be out of date
-	Begun time.Time // when this replica became the resolver
-	Held  bool      // this replica is still the elected resolver
-	Free  bool      // the limit on concurrent DNS queries allows another one
-	Now   time.Time
+// Observation is the input of [Service.Reconcile]: a snapshot of the service and the resolver's own status.
+type Observation struct {
+	Snapshot           // the snapshot: the service's Record, published answer (Copied) and leases
+	Doubt    Staleness // Doubt.Why is not nil if the snapshot may be out of date
+	Begun    time.Time // when this replica became the resolver
+	Held     bool      // this replica is still the elected resolver
+	Free     bool      // the limit on concurrent DNS queries allows another one
+	Now      time.Time
 }
 
-// Effects lists the actions that the caller of [Service.Look] must execute.
+// Effects lists the actions that the caller of [Service.Reconcile] must execute.
 type Effects struct {
-	Ask    *Question // DNS query to send, or nil; pass the result to [Service.Answered]
-	Write  *Write    // answer to store, or nil; pass the result to [Service.Stored]
-	Gone   bool      // the service is removed or its record is corrupt: drop its state
-	Forget uint64    // if non-zero, delete the published answer if it is at this revision
+	Ask    *Query // DNS query to send, or nil; pass the result to [Service.Answered]
+	Write  *Write // answer to store, or nil; pass the result to [Service.Stored]
+	Gone   bool   // the service is removed or its record is corrupt: drop its state
+	Forget uint64 // if non-zero, delete the published answer if it is at this revision
 }
 
-// Question is a request to resolve the SRV records of a name.
-type Question struct {
+// Query is a request to resolve the SRV records of a name.
+type Query struct {
 	Of      string // source ID, to be passed to [Service.Answered]
 	Name    string
 	Servers []string // empty to use the system's DNS servers
 }
 
-// Look reconciles one service. It returns the service's next state and the effects to execute.
-func (s Service) Look(in Sight) (Service, Effects) {
+// Reconcile reconciles one service. It returns the service's next state and the effects to execute.
+func (s Service) Reconcile(in Observation) (Service, Effects) {
 	kind := in.kind() // the kind of source; "" if the service does not exist
 	switch {
 	case in.Now.Before(s.skipUntil):
@@ -99,7 +99,7 @@ func (s Service) Look(in Sight) (Service, Effects) {
 		if !s.querying && !in.Now.Before(s.nextQuery) && in.Held && in.Free {
 			s.querying = true
 			source := in.Record.Value.Source.DNS
-			effects.Ask = &Question{Of: s.sourceID, Name: source.Name, Servers: source.Servers}
+			effects.Ask = &Query{Of: s.sourceID, Name: source.Name, Servers: source.Servers}
 		}
 		s, effects.Write = s.publish(s.dnsState.answer(in.Service, in.Now), in)
 		return s, effects
@@ -107,7 +107,7 @@ func (s Service) Look(in Sight) (Service, Effects) {
 	if in.Doubt.Why != nil {
 		return s, Effects{}
 	}
-	a, err := Judge(in.Seen, in.Doubt, in.Now)
+	a, err := Evaluate(in.Snapshot, in.Doubt, in.Now)
 	if err != nil || !a.overdue.IsZero() && in.Now.Sub(a.overdue) < overdueGrace {
 		return s, Effects{}
 	}
@@ -131,7 +131,7 @@ func (s Service) drop(isResolver bool) (Service, Effects) {
 
 // initFromStored initializes the state from stored data if the service is new to this resolver or
 // its source has changed. Otherwise it returns s unchanged.
-func (s Service) initFromStored(kind string, in Sight) Service {
+func (s Service) initFromStored(kind string, in Observation) Service {
 	sourceID := ""
 	if in.Record != nil {
 		sourceID = in.Record.Value.sourceID
@@ -160,7 +160,7 @@ func (s Service) initFromStored(kind string, in Sight) Service {
 
 // lastObserved returns when DNS last returned the service's answer according to stored data, or now
 // if no earlier time is stored.
-func (s Seen) lastObserved(now time.Time) time.Time {
+func (s Snapshot) lastObserved(now time.Time) time.Time {
 	r := s.Record.Value
 	if c := s.Copied; c != nil && c.Err == nil && c.Value.Of == r.sourceID && c.Value.Status != wire.StatusUnresolved {
 		return c.Stored.Add(-time.Duration(c.Value.AgeMS) * time.Millisecond)
@@ -174,7 +174,7 @@ func (s Seen) lastObserved(now time.Time) time.Time {
 	return now
 }
 
-// Answered applies the result r of a [Question] and schedules the next query. sourceID is the
+// Answered applies the result r of a [Query] and schedules the next query. sourceID is the
 // question's Of field, and rand is a random number in [0, 1) for jitter. The bool is false if the
 // result was discarded because the source has changed or this replica is no longer the resolver.
 func (s Service) Answered(sourceID string, r dns.Result, isResolver bool, rand float64, now time.Time) (Service, bool) {
@@ -191,8 +191,8 @@ func (s Service) Answered(sourceID string, r dns.Result, isResolver bool, rand f
 	return s, true
 }
 
-// Says returns the status and the number of backends according to the DNS results so far.
-func (s Service) Says() (status string, backends int) {
+// Status returns the status and the number of backends according to the DNS results so far.
+func (s Service) Status() (status string, backends int) {
 	return s.dnsState.status, len(s.dnsState.backends)
 }
 

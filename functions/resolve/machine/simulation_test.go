@@ -32,10 +32,10 @@ type simulation struct {
 type modelService struct {
 	name   string
 	record *Item[*Record]
-	copied *Item[*Copied]
+	copied *Item[*Published]
 	leases []Item[*Lease]
 
-	query  *Question
+	query  *Query
 	sentAt time.Time // when query was sent; zero while it waits for the rate limit
 	write  *Write
 
@@ -83,8 +83,8 @@ func (w *simulation) takeOver() {
 	}
 }
 
-func (s *modelService) seen() Seen {
-	return Seen{Service: s.name, Record: s.record, Copied: s.copied, Leases: s.leases}
+func (s *modelService) seen() Snapshot {
+	return Snapshot{Service: s.name, Record: s.record, Copied: s.copied, Leases: s.leases}
 }
 
 // advance moves the clock forward by d and reconciles every service.
@@ -108,7 +108,7 @@ func (w *simulation) sendQuery(s *modelService) {
 }
 
 func (w *simulation) reconcile(s *modelService) {
-	next, effects := w.states[s.name].Look(Sight{Seen: s.seen(), Begun: w.electedAt, Held: true, Free: true, Now: w.now})
+	next, effects := w.states[s.name].Reconcile(Observation{Snapshot: s.seen(), Begun: w.electedAt, Held: true, Free: true, Now: w.now})
 	w.states[s.name] = next
 	if effects.Ask != nil {
 		if s.query != nil {
@@ -159,14 +159,14 @@ func (w *simulation) store(s *modelService, recordOK, copyOK bool) {
 		if last := s.copied; write.Sure && last != nil && last.Revision != write.Follows {
 			w.fail("the published answer of %s is at another revision: expected %d, found %d", s.name, write.Follows, last.Revision)
 		}
-		c, err := DecodeCopied(write.Copy(w.now))
+		c, err := DecodePublished(write.Copy(w.now))
 		if err != nil {
 			w.fail("%v", err)
 		}
 		if c.Status == wire.StatusStale || c.Status == wire.StatusFresh && w.now.Sub(write.createdAt) < time.Second {
 			w.checkClaim(s, c.Status, names(c.Backends), w.now.Add(-time.Duration(c.AgeMS)*time.Millisecond))
 		}
-		s.copied = &Item[*Copied]{Key: s.name, Revision: w.nextRevision(), Stored: w.now, Value: c}
+		s.copied = &Item[*Published]{Key: s.name, Revision: w.nextRevision(), Stored: w.now, Value: c}
 		o.Copy = s.copied.Revision
 	}
 	w.states[s.name] = w.states[s.name].Stored(write, o)
@@ -193,7 +193,7 @@ func (w *simulation) put(s *modelService, name string, l *Lease) {
 
 // checkLookup verifies the answer that a lookup would return against the source's history.
 func (w *simulation) checkLookup(s *modelService) {
-	a, err := Judge(s.seen(), Doubt{}, w.now)
+	a, err := Evaluate(s.seen(), Staleness{}, w.now)
 	switch {
 	case err == nil:
 		w.checkClaim(s, a.Status, names(a.Backends), a.observed)

@@ -28,7 +28,7 @@ func static(service string, staleErr error, backends ...string) Found {
 	}
 	r := &machine.Record{}
 	r.Define(&wire.Source{Static: addresses}, now)
-	a, err := machine.Judge(machine.Seen{Service: service, Record: &machine.Item[*machine.Record]{Value: r}}, machine.Doubt{Why: staleErr, Since: now}, now)
+	a, err := machine.Evaluate(machine.Snapshot{Service: service, Record: &machine.Item[*machine.Record]{Value: r}}, machine.Staleness{Why: staleErr, Since: now}, now)
 	return Found{service, a, err}
 }
 

@@ -32,7 +32,7 @@ const (
 )
 
 // hiveGroups classifies the hives for the direction in which the rollout moves. The slices hold indexes
-// into [Look.Hives].
+// into [Pass.Hives].
 type hiveGroups struct {
 	ahead    [ranks][]int // yet to be written, in order
 	waiting  int          // how many of them are not selected yet
@@ -59,16 +59,16 @@ func (r *Record) isReverting() bool {
 
 // classify groups the hives. If every hive that is not skipped is idle, none is treated as idle,
 // because no hive could then prove the change.
-func (l *Look) classify() *hiveGroups {
+func (l *Pass) classify() *hiveGroups {
 	g, anyRunning := &hiveGroups{free: l.Plan.MaxOff}, false
 	for i := 0; i < len(l.Hives) && !anyRunning; i++ {
 		anyRunning = l.Hives[i].Left == "" && !l.Sights[i].Idle
 	}
 	for i := range l.Hives {
 		h, idle := &l.Hives[i], anyRunning && l.Sights[i].Idle
-		waiting, arrived, inFlight := h.queued(), h.Phase == Changed || h.Phase == Already, l.writeUnconfirmed(i)
+		waiting, arrived, inFlight := h.queued(), h.Phase == Changed || h.Phase == AlreadyChanged, l.writeUnconfirmed(i)
 		if l.isReverting() {
-			waiting, arrived, inFlight = h.Phase == Changed, h.Phase == Back || h.Phase == Waiting, inFlight || h.Phase == Placed
+			waiting, arrived, inFlight = h.Phase == Changed, h.Phase == RolledBack || h.Phase == Waiting, inFlight || h.Phase == Selected
 		}
 		ahead := waiting || h.writePending() && !inFlight
 		if h.usesBudget() && !(ahead && l.needsSlot(i)) {
@@ -77,7 +77,7 @@ func (l *Look) classify() *hiveGroups {
 		if l.staysUp(i) {
 			g.up++
 		}
-		if h.Left == "" && h.Phase != Waiting && h.Phase != Already && !idle {
+		if h.Left == "" && h.Phase != Waiting && h.Phase != AlreadyChanged && !idle {
 			g.written++
 		}
 		if h.budgeted() && !waiting {
@@ -110,7 +110,7 @@ func (l *Look) classify() *hiveGroups {
 	// rollout, a hive that is selected keeps its place in the step.
 	claim := func(i int) Millis {
 		switch h, down := &l.Hives[i], min(l.Sights[i].downFor, restartWindow); {
-		case h.Phase == Placed:
+		case h.Phase == Selected:
 			return forever
 		case h.Slot:
 			return restartWindow + 1 + down
@@ -131,11 +131,11 @@ func (l *Look) classify() *hiveGroups {
 
 // rotateDeadHives puts the hives that need no slot first, beginning with the one that was written longest
 // ago. Otherwise one host with a fault of its own would be the canary of every attempt to end an outage.
-func (l *Look) rotateDeadHives(g *hiveGroups) {
+func (l *Pass) rotateDeadHives(g *hiveGroups) {
 	var dead []int
 	for _, r := range []rank{rankHolding, rankUnhealthy} {
 		g.ahead[r] = slices.DeleteFunc(g.ahead[r], func(i int) bool {
-			isDead := l.Hives[i].queued() && l.Sights[i].Condition == Off && !l.needsSlot(i)
+			isDead := l.Hives[i].queued() && l.Sights[i].Condition == OutOfSync && !l.needsSlot(i)
 			if isDead {
 				dead = append(dead, i)
 			}
@@ -146,7 +146,7 @@ func (l *Look) rotateDeadHives(g *hiveGroups) {
 	g.ahead[rankHolding] = append(dead, g.ahead[rankHolding]...)
 }
 
-func (l *Look) rankOf(i int, idle bool) rank {
+func (l *Pass) rankOf(i int, idle bool) rank {
 	switch h := &l.Hives[i]; {
 	case h.usesBudget():
 		return rankHolding
@@ -164,20 +164,20 @@ func (l *Look) rankOf(i int, idle bool) rank {
 
 // needsSlot reports whether a write to hive i needs a free slot: the hive is healthy, or its instance
 // serves.
-func (l *Look) needsSlot(i int) bool {
+func (l *Pass) needsSlot(i int) bool {
 	s := &l.Sights[i]
 	return s.Condition != Silent && (!l.Hives[i].Unwell || s.downFor < restartWindow)
 }
 
 // staysUp reports whether the instance on hive i is up, and has no write of the rollout still to apply.
 // A hive that was rolled back must also have proven that the old version works.
-func (l *Look) staysUp(i int) bool {
+func (l *Pass) staysUp(i int) bool {
 	h, s := &l.Hives[i], &l.Sights[i]
-	return s.Condition != Silent && s.downFor == 0 && !l.writeUnconfirmed(i) && (s.applied || h.Phase == Waiting) && !(h.Phase == Back && h.Unwell)
+	return s.Condition != Silent && s.downFor == 0 && !l.writeUnconfirmed(i) && (s.applied || h.Phase == Waiting) && !(h.Phase == RolledBack && h.Unwell)
 }
 
 // admit reports whether hive i may be written now. If so, it charges the write to g.
-func (l *Look) admit(g *hiveGroups, i int) bool {
+func (l *Pass) admit(g *hiveGroups, i int) bool {
 	s, needsSlot, othersUp := &l.Sights[i], l.needsSlot(i), g.up
 	hasOldConfig := s.otherConfig && !l.Hives[i].Diverged // the change never took effect
 	if l.staysUp(i) {
@@ -201,7 +201,7 @@ func (l *Look) admit(g *hiveGroups, i int) bool {
 
 // selectHives selects those of the next limit waiting hives that may be written now. Idle and silent
 // hives cannot test a change, so they wait until it is proven and all other hives are written.
-func (l *Look) selectHives(g *hiveGroups, limit int) {
+func (l *Pass) selectHives(g *hiveGroups, limit int) {
 	othersAhead := len(g.writing) > 0
 	for r, hives := range g.ahead {
 		if rank(r) >= rankIdle && (!g.proven || othersAhead) || rank(r) == rankSilent && l.Doubt > 0 {
@@ -224,16 +224,16 @@ func (l *Look) selectHives(g *hiveGroups, limit int) {
 
 // selectHive makes the write to hive i due. A hive that takes a slot keeps it until it is healthy.
 // One that was unhealthy with its declared config keeps it only until it serves again, provided that the change is proven.
-func (l *Look) selectHive(i int, proven bool) {
+func (l *Pass) selectHive(i int, proven bool) {
 	h, s := &l.Hives[i], &l.Sights[i]
 	h.Slot = h.Slot || l.needsSlot(i)
 	h.Counts = h.Counts || h.Inherited || h.Slot && (!proven || !h.Unwell || s.otherConfig)
 	h.Carried, h.Inherited = h.Carried || h.Inherited, false
 	switch h.Phase {
 	case Waiting:
-		h.Phase, h.Diverged = Placed, s.otherConfig
+		h.Phase, h.Diverged = Selected, s.otherConfig
 	case Changed:
-		h.Phase = Recalled
-	case Placed, Recalled, Already, Back, Stuck: // it is selected already, or never will be
+		h.Phase = SelectedForRollback
+	case Selected, SelectedForRollback, AlreadyChanged, RolledBack, Stuck: // it is selected already, or never will be
 	}
 }

@@ -29,7 +29,7 @@ var conditions = []struct {
 	set  func(*world, int)
 }{
 	{"good", func(w *world, i int) { w.setCondition(i, InSync) }},
-	{"off", func(w *world, i int) { w.setCondition(i, Off) }},
+	{"off", func(w *world, i int) { w.setCondition(i, OutOfSync) }},
 	{"silent", func(w *world, i int) { w.setCondition(i, Silent) }},
 	{"held", func(w *world, i int) { w.setDown(i, 0) }},
 	{"restarting", func(w *world, i int) {

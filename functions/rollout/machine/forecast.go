@@ -55,8 +55,8 @@ func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now ti
 	}
 	// The lens compares a declaration with a report, for the plan's agents only. before is the
 	// result for the current declaration, whose revision is h.At.
-	lens, f := p.Lens(), Forecast{Changes: map[string]wire.AgentChange{}}
-	before := lens.See(&Stored[Declared]{Value: packDeclared(agents, replaces), Revision: h.At}, r, now)
+	lens, f := p.Observer(), Forecast{Changes: map[string]wire.AgentChange{}}
+	before := lens.Compare(&Stored[Declared]{Value: packDeclared(agents, replaces), Revision: h.At}, r, now)
 	var needs []string
 	for name, want := range p.Agents {
 		from, declared := agents[name]

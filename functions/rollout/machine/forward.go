@@ -12,10 +12,10 @@ import (
 // steps, or selects the next hives to change. It returns a description of what the rollout then
 // waits for, or "" if the rollout has stopped running. waited is how long the rollout has had nothing
 // to do but wait for a first healthy hive.
-func (l *Look) rollForward(waited Millis) (waitingFor string) {
+func (l *Pass) rollForward(waited Millis) (waitingFor string) {
 	for i := range l.Hives {
 		if h := &l.Hives[i]; h.queued() && l.Sights[i].Has && !l.declarationBehind(i) {
-			h.Phase = Already
+			h.Phase = AlreadyChanged
 		}
 	}
 	g := l.classify()
@@ -64,7 +64,7 @@ func (l *Look) rollForward(waited Millis) (waitingFor string) {
 }
 
 // describeFailed returns the message of a rollout that the given hives have failed.
-func (l *Look) describeFailed(failed []int) string {
+func (l *Pass) describeFailed(failed []int) string {
 	var silent []string
 	var inherited []int
 	for _, i := range failed {
@@ -87,10 +87,10 @@ func (l *Look) describeFailed(failed []int) string {
 
 // fail halts the rollout, and starts a rollback if the plan requests one on failure. It returns "", as
 // the rollout waits for nothing more.
-func (l *Look) fail(reason string) (waitingFor string) {
+func (l *Pass) fail(reason string) (waitingFor string) {
 	l.State, l.Message = wire.RolloutHalted, reason
 	if l.Plan.OnFailure == wire.OnFailureReturn {
-		l.Return()
+		l.RollBack()
 		l.Automatic = true
 	}
 	return ""

@@ -25,13 +25,13 @@ type Phase string
 // Values of Phase. The normal sequence is Waiting, Placed, Changed; a rollback continues with
 // Recalled and then Back or Stuck.
 const (
-	Waiting  Phase = ""         // waiting for its turn
-	Already  Phase = "already"  // had the change already, so there is nothing to write or roll back
-	Placed   Phase = "placed"   // selected; the write may be in flight. Becomes Waiting again if the write is abandoned
-	Changed  Phase = "changed"  // the change is written
-	Recalled Phase = "recalled" // selected for rollback; the write may be in flight
-	Back     Phase = "back"     // rolled back
-	Stuck    Phase = "stuck"    // none of its agents could be rolled back
+	Waiting             Phase = ""         // waiting for its turn
+	AlreadyChanged      Phase = "already"  // had the change already, so there is nothing to write or roll back
+	Selected            Phase = "placed"   // selected; the write may be in flight. Becomes Waiting again if the write is abandoned
+	Changed             Phase = "changed"  // the change is written
+	SelectedForRollback Phase = "recalled" // selected for rollback; the write may be in flight
+	RolledBack          Phase = "back"     // rolled back
+	Stuck               Phase = "stuck"    // none of its agents could be rolled back
 )
 
 // Reason is the reason why a rollout skips a hive. The status lists such a hive as "left_alone".
@@ -142,7 +142,7 @@ func (h *Hive) markWritten(to Phase, revision uint64, driven Millis) {
 
 // writePending reports whether the hive is selected for a change or a rollback, and the result of
 // that write has not been recorded yet.
-func (h *Hive) writePending() bool { return h.Phase == Placed || h.Phase == Recalled }
+func (h *Hive) writePending() bool { return h.Phase == Selected || h.Phase == SelectedForRollback }
 
 // budgeted reports whether the hive is subject to the failure budget. The rollout waits only for
 // such hives to become healthy.
@@ -156,7 +156,7 @@ func (h *Hive) usesBudget() bool { return h.budgeted() && (h.Unwell || h.writePe
 
 // healthyWithChange reports whether the hive has the rollout's change and is healthy.
 func (h *Hive) healthyWithChange() bool {
-	return (h.Phase == Changed || h.Phase == Already) && h.Left == "" && !h.Unwell
+	return (h.Phase == Changed || h.Phase == AlreadyChanged) && h.Left == "" && !h.Unwell
 }
 
 // The hives of a rollout are stored in blocks of BlockSize, one key each. The limits keep a block
@@ -183,7 +183,7 @@ func DecodeBlock(value []byte) (b Block, err error) {
 		return b, err
 	}
 	for _, h := range b.Hives {
-		if !wire.ValidName(h.Name) || !slices.Contains([]Phase{Waiting, Already, Placed, Changed, Recalled, Back, Stuck}, h.Phase) {
+		if !wire.ValidName(h.Name) || !slices.Contains([]Phase{Waiting, AlreadyChanged, Selected, Changed, SelectedForRollback, RolledBack, Stuck}, h.Phase) {
 			return b, errors.New("the block has a hive with an invalid name or an unknown phase")
 		}
 	}

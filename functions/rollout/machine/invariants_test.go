@@ -14,12 +14,12 @@ func (w *world) assert(invariant string, ok bool) {
 }
 
 // checkOrder checks the invariants that must hold before an order is sent to the declare function.
-func (w *world) checkOrder(o Order) {
+func (w *world) checkOrder(o Request) {
 	stored := w.hives[o.Hive]
 	w.assert("a hive is changed only while the rollout runs, and after its selection is saved",
-		o.Verb != Forth || w.State == wire.RolloutRunning && stored.Phase == Placed)
+		o.Verb != Write || w.State == wire.RolloutRunning && stored.Phase == Selected)
 	w.assert("only the rollout's own revision is rolled back, during a rollback, and after the selection is saved",
-		o.Verb != Undo || w.State == wire.RolloutReturning && stored.Phase == Recalled && stored.Made == w.hosts[o.Hive].changeRev)
+		o.Verb != Undo || w.State == wire.RolloutReturning && stored.Phase == SelectedForRollback && stored.Made == w.hosts[o.Hive].changeRev)
 }
 
 // checkChange checks the failure budget just before a change or a rollback is written to hive i.
@@ -47,7 +47,7 @@ func (w *world) checkChange(i int) {
 }
 
 // checkProgress checks that a pass leaves no hive waiting for no reason.
-func (w *world) checkProgress(l *Look) {
+func (w *world) checkProgress(l *Pass) {
 	written := 0
 	for _, h := range l.Hives {
 		if h.Left == "" && h.Phase != Waiting {
@@ -59,7 +59,7 @@ func (w *world) checkProgress(l *Look) {
 	anyBusy := slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.writePending() || h.usesBudget() })
 	for i, h := range l.Hives {
 		actual := w.hosts[i]
-		dead := actual.condition == Off && actual.downFor >= restartWindow
+		dead := actual.condition == OutOfSync && actual.downFor >= restartWindow
 		w.assert("a dead instance is rolled back at once", !reverting || h.Phase != Changed || !dead)
 		w.assert("a dead instance is changed as soon as its step has begun",
 			!stepHasRoom || !h.queued() || !dead || l.Plan.stepTarget(l.Step, len(l.Hives)) < len(l.Hives))
@@ -80,7 +80,7 @@ func (w *world) checkRolledBack() {
 }
 
 // checkPass checks the invariants that must hold before the result of a reconcile pass is saved.
-func (w *world) checkPass(l *Look) {
+func (w *world) checkPass(l *Pass) {
 	if w.checkProgress(l); l.State == wire.RolloutReturned {
 		w.checkRolledBack()
 	}
@@ -98,7 +98,7 @@ func (w *world) checkPass(l *Look) {
 	passedOver := false // a healthy hive with an earlier name still waits
 	for i, h := range l.Hives {
 		before, actual := w.hives[i], w.hosts[i]
-		placed := h.Phase == Placed && before.Phase == Waiting
+		placed := h.Phase == Selected && before.Phase == Waiting
 		settled := h.Left != "" || !actual.budgeted || actual.healthy || h.Failed
 		w.assert("healthy hives get slots first, in order of name", !placed || !passedOver || before.Inherited || !h.Slot)
 		w.assert("inherited hives get slots before all others", !placed || before.Inherited || !inheritedWaits || !h.Slot)

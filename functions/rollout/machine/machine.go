@@ -2,11 +2,11 @@
 // steps. The package is deterministic and does no I/O. The driver in package rollout supplies the
 // time and the observations, and performs the effects.
 //
-// Start with [Look], which is one reconcile pass. In each pass the driver
+// Start with [Pass], which is one reconcile pass. In each pass the driver
 //
-//  1. loads the stored [Record] and [Hive] entries, and observes each hive as a [Sight];
-//  2. sends the requests that [Look.Orders] returns to the declare function;
-//  3. passes the results to [Look.Advance], and saves the new state.
+//  1. loads the stored [Record] and [Hive] entries, and observes each hive as a [Observation];
+//  2. sends the requests that [Pass.Requests] returns to the declare function;
+//  3. passes the results to [Pass.Advance], and saves the new state.
 //
 // So one pass saves the decision to change a hive, and a later pass, possibly on another replica,
 // makes the change.
@@ -56,18 +56,18 @@ import (
 	"muster/wire"
 )
 
-// Look is the state of one reconcile pass: a stored rollout together with current observations of
+// Pass is the state of one reconcile pass: a stored rollout together with current observations of
 // its hives.
-type Look struct {
+type Pass struct {
 	Record
-	Hives  []Hive  // per-hive progress, sorted by name
-	Sights []Sight // Sights[i] is the observation of Hives[i]
-	Now    Millis  // time of the pass, by the NATS server's clock
+	Hives  []Hive        // per-hive progress, sorted by name
+	Sights []Observation // Sights[i] is the observation of Hives[i]
+	Now    Millis        // time of the pass, by the NATS server's clock
 }
 
 // Advance updates the record and the hives from the observations and from answers, which are the
-// results of this pass's [Look.Orders]. It then selects the next hives to change or roll back.
-func (l *Look) Advance(answers []Answer) {
+// results of this pass's [Pass.Requests]. It then selects the next hives to change or roll back.
+func (l *Pass) Advance(answers []Result) {
 	waited := l.refresh(answers)
 	waited += l.Lonely
 	l.Lonely = 0 // the branches that keep waiting for a first healthy hive store it again
@@ -90,11 +90,11 @@ func (l *Look) Advance(answers []Answer) {
 
 // refresh advances the clock l.Driven, applies the answers and updates the health of every hive. It
 // returns the time since the last pass that counts towards progress deadlines.
-func (l *Look) refresh(answers []Answer) (elapsed Millis) {
+func (l *Pass) refresh(answers []Result) (elapsed Millis) {
 	// No hive can get the change a second time, so a rollout that has begun to roll back continues with
 	// that, even if it was resumed by an older replica or after it was superseded.
-	if l.Renew && l.State == wire.RolloutRunning && slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.Phase == Recalled || h.Phase == Back }) {
-		l.Return()
+	if l.Renew && l.State == wire.RolloutRunning && slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.Phase == SelectedForRollback || h.Phase == RolledBack }) {
+		l.RollBack()
 	}
 	for i := 0; !l.HasSlots && i < len(l.Hives); i++ {
 		h := &l.Hives[i]
@@ -123,7 +123,7 @@ func (l *Look) refresh(answers []Answer) (elapsed Millis) {
 // awaitsReports reports whether a hive that is subject to the failure budget is silent during the
 // grace period l.Doubt. That period starts after a long gap between two passes, which suggests that
 // NATS was down and hives could not report. Progress deadlines are suspended while this holds.
-func (l *Look) awaitsReports() bool {
+func (l *Pass) awaitsReports() bool {
 	for i := 0; l.Doubt > 0 && i < len(l.Hives); i++ {
 		if l.Hives[i].budgeted() && l.Sights[i].Condition == Silent {
 			return true
@@ -134,7 +134,7 @@ func (l *Look) awaitsReports() bool {
 
 // resetDeadlines gives every hive a full progress deadline if a resume or a rollback has set
 // [Record.Renew]. A resume clears each hive's Failed flag. A rollback keeps it for operators to see.
-func (l *Look) resetDeadlines() {
+func (l *Pass) resetDeadlines() {
 	if !l.Renew {
 		return
 	}
@@ -148,7 +148,7 @@ func (l *Look) resetDeadlines() {
 
 // describeWait returns the waiting_for text of the status: the hives that have yet to become
 // healthy or, if there are none, the hives that the declare function has yet to change.
-func (l *Look) describeWait(g *hiveGroups) string {
+func (l *Pass) describeWait(g *hiveGroups) string {
 	if len(g.awaited) > 0 {
 		return l.listNames(g.awaited) + " to be healthy"
 	}
@@ -156,7 +156,7 @@ func (l *Look) describeWait(g *hiveGroups) string {
 }
 
 // listNames formats the names of the first few of the given hives for a message.
-func (l *Look) listNames(hives []int) string {
+func (l *Pass) listNames(hives []int) string {
 	const limit = 3
 	var names []string
 	for _, i := range hives[:min(len(hives), limit)] {

@@ -23,13 +23,13 @@ type Condition uint8
 
 // Values of Condition.
 const (
-	Silent Condition = iota + 1 // no recent report
-	Off                         // out of sync
+	Silent    Condition = iota + 1 // no recent report
+	OutOfSync                      // out of sync
 	InSync
 )
 
-// Sight is the observation of one hive in one reconcile pass.
-type Sight struct {
+// Observation is the observation of one hive in one reconcile pass.
+type Observation struct {
 	Revision uint64 // revision of the declaration; 0 if the hive is not declared
 	Has      bool   // the declaration already contains the rollout's change
 	Barred   Reason // why the declaration cannot accept the change; "" if it can
@@ -39,7 +39,7 @@ type Sight struct {
 
 	Condition Condition
 	WasOff    bool   // the hive is silent, and was out of sync in its last report
-	For       Millis // how long the hive has been in this condition; [Untold] if unknown
+	For       Millis // how long the hive has been in this condition; [UnknownDuration] if unknown
 	Follows   uint64 // revision of the declaration that the report refers to
 	Age       Millis // age of the report
 	CheckAge  Millis // at the time of the report, the longest time since any in-sync agent last passed a health check
@@ -60,21 +60,21 @@ type Sight struct {
 
 // supports reports whether the hive has every feature of a comma-separated list. A hive without a
 // readable report is assumed to have them all.
-func (s *Sight) supports(needs string) bool {
+func (s *Observation) supports(needs string) bool {
 	lacks := func(feature string) bool { return !slices.Contains(strings.Split(s.features, ","), feature) }
 	return needs == "" || !s.featuresKnown || !slices.ContainsFunc(strings.Split(needs, ","), lacks)
 }
 
-// Untold is the value of [Sight.For] when the duration is unknown, as when the report does not
+// UnknownDuration is the value of [Observation.For] when the duration is unknown, as when the report does not
 // include the time of the agent's last state change.
-const Untold Millis = -1
+const UnknownDuration Millis = -1
 
-// forever is the value of [Sight.For] for a hive that declares none of the rollout's agents yet.
+// forever is the value of [Observation.For] for a hive that declares none of the rollout's agents yet.
 const forever Millis = math.MaxInt64
 
-// Lens is a plan's agents, sorted by name, in the form needed to observe hives. Build it once per
-// pass with [Plan.Lens], and call [Lens.Observe] for each hive.
-type Lens []desiredAgent
+// Observer is a plan's agents, sorted by name, in the form needed to observe hives. Build it once per
+// pass with [Plan.Observer], and call [Observer.Observe] for each hive.
+type Observer []desiredAgent
 
 // desiredAgent is the value that the plan gives one agent.
 type desiredAgent struct {
@@ -85,8 +85,8 @@ type desiredAgent struct {
 	patch      bool       // the plan patches the config
 }
 
-// Lens returns the Lens for the plan's agents.
-func (p *Plan) Lens() (l Lens) {
+// Observer returns the Lens for the plan's agents.
+func (p *Plan) Observer() (l Observer) {
 	for _, name := range p.agentNames() {
 		a := p.Agents[name]
 		l = append(l, desiredAgent{name, agentconfig.Canonical(a.Config).Hash(), a.State, a.Config == "", a.Patch != ""})
@@ -94,14 +94,14 @@ func (p *Plan) Lens() (l Lens) {
 	return l
 }
 
-func (l Lens) hasPatch() bool {
+func (l Observer) hasPatch() bool {
 	return slices.ContainsFunc(l, func(w desiredAgent) bool { return w.patch })
 }
 
 // fingerprint hashes the configs that the patched agents have in declaration d. The result of a
 // patch differs from hive to hive, so [Hive.Want] stores, for each hive, the fingerprint that its
 // declaration should have once the patch is applied.
-func (l Lens) fingerprint(d Declared) uint64 {
+func (l Observer) fingerprint(d Declared) uint64 {
 	h := fnv.New64a()
 	for _, want := range l {
 		if current, _ := d.agents.Seek(want.name); want.patch {
@@ -111,19 +111,19 @@ func (l Lens) fingerprint(d Declared) uint64 {
 	return h.Sum64()
 }
 
-// Observe is like [Lens.See], but sets [Sight.Has] only if the patched agents also have the configs
+// Observe is like [Observer.Compare], but sets [Observation.Has] only if the patched agents also have the configs
 // that are expected for hive h.
-func (l Lens) Observe(h *Hive, d *Stored[Declared], r *Stored[Reported], now time.Time) Sight {
-	s := l.See(d, r, now)
+func (l Observer) Observe(h *Hive, d *Stored[Declared], r *Stored[Reported], now time.Time) Observation {
+	s := l.Compare(d, r, now)
 	s.Has = s.Has && (!l.hasPatch() || l.fingerprint(d.Value) == h.Want)
 	return s
 }
 
-// See compares a hive's declaration d with its report r, as of now. It does not check whether a
+// Compare compares a hive's declaration d with its report r, as of now. It does not check whether a
 // patch has been applied.
-func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight {
+func (l Observer) Compare(d *Stored[Declared], r *Stored[Reported], now time.Time) Observation {
 	age := now.Sub(r.Time)
-	s := Sight{Revision: d.Revision, Has: true, For: Untold, Follows: r.Value.appliedRevision, Age: millis(age)}
+	s := Observation{Revision: d.Revision, Has: true, For: UnknownDuration, Follows: r.Value.appliedRevision, Age: millis(age)}
 	s.featuresKnown, s.features = r.Revision != 0 && !r.Unreadable, r.Value.features
 	declaredAgents := d.Value.agents
 	for _, want := range l {
@@ -141,12 +141,12 @@ func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight
 		}
 	}
 	if r.Unreadable {
-		s.Condition, s.Error = Off, "the hive's report cannot be read"
+		s.Condition, s.Error = OutOfSync, "the hive's report cannot be read"
 	} else {
 		l.compare(&s, d, &r.Value, now)
 	}
 	if (insync.Hive{HasReport: r.Revision != 0, Age: age}).Check() == insync.Silent {
-		s.Condition, s.For, s.WasOff = Silent, Untold, r.Revision != 0 && s.Condition == Off
+		s.Condition, s.For, s.WasOff = Silent, UnknownDuration, r.Revision != 0 && s.Condition == OutOfSync
 	}
 	return s
 }
@@ -154,8 +154,8 @@ func (l Lens) See(d *Stored[Declared], r *Stored[Reported], now time.Time) Sight
 // compare sets the condition in s and its duration. A hive has been in sync since the last of its
 // agents came into sync, and out of sync since the first of them went out of sync. An agent that is
 // not declared yet is ignored.
-func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time) {
-	inSyncFor, outOfSyncFor := forever, Untold
+func (l Observer) compare(s *Observation, d *Stored[Declared], r *Reported, now time.Time) {
+	inSyncFor, outOfSyncFor := forever, UnknownDuration
 	// Omit the report's age, so that even a stale report yields InSync or Off. See needs that
 	// result for WasOff, and then replaces it with Silent.
 	hive := insync.Hive{Revision: d.Revision, HasReport: true, Follows: r.appliedRevision, Problem: r.problem}
@@ -164,8 +164,8 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 	for _, want := range l {
 		current, declared := declaredAgents.Seek(want.name)
 		got, listed := reportedAgents.Seek(want.name)
-		stateAge := Untold
-		if listed && Millis(got.StateAge) != Untold {
+		stateAge := UnknownDuration
+		if listed && Millis(got.StateAge) != UnknownDuration {
 			stateAge = Millis(got.StateAge) + s.Age // how long the agent has been in its reported state, as of now
 		}
 		s.downFor = min(s.downFor, downFor(got.State, stateAge))
@@ -198,9 +198,9 @@ func (l Lens) compare(s *Sight, d *Stored[Declared], r *Reported, now time.Time)
 		s.Condition, s.For = InSync, inSyncFor
 	// the report predates the declaration, so count at most the time since the declaration changed
 	case r.appliedRevision < d.Revision:
-		s.Condition, s.For = Off, min(outOfSyncFor, millis(now.Sub(d.Time)))
+		s.Condition, s.For = OutOfSync, min(outOfSyncFor, millis(now.Sub(d.Time)))
 	default:
-		s.Condition, s.For = Off, outOfSyncFor
+		s.Condition, s.For = OutOfSync, outOfSyncFor
 	}
 }
 
@@ -211,7 +211,7 @@ func downFor(state wire.State, age Millis) Millis {
 		return 0
 	case state != wire.StateUnknown: // it is stopped on purpose, or does not exist
 		return forever
-	case age == Untold:
+	case age == UnknownDuration:
 		return briefOutage
 	}
 	return max(age, 1)
@@ -225,14 +225,14 @@ const maxErrorLen = 200
 
 // problem describes for operators why the hive is not in sync. It returns "" if the hive is in
 // sync.
-func (s Sight) problem() string {
+func (s Observation) problem() string {
 	text := s.Error
 	switch {
 	case s.Condition == Silent:
 		return "the hive is not reporting"
 	case s.Agent != "" && s.Error != "":
 		text = s.Agent + ": " + s.Error
-	case s.Condition == Off && s.Error == "" && s.Follows < s.Revision:
+	case s.Condition == OutOfSync && s.Error == "" && s.Follows < s.Revision:
 		return "the hive has not applied its latest declaration"
 	case s.Reported != "":
 		text = s.Agent + " is reported as " + string(s.Reported)

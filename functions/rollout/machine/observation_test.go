@@ -17,25 +17,25 @@ func TestLens_GoesByTheRolloutsAgentsAlone(t *testing.T) {
 		declared, reported string
 		behind             uint64
 		age                time.Duration
-		want               Sight
+		want               Observation
 	}{
-		"another agent is off":  {up + `,"db":{"state":"up"},"x":7`, up, 1, 0, Sight{Has: true, Condition: InSync, For: Untold}},
-		"its clock is wrong":    {up, `"web":{"state":"up",` + minute + `}`, 0, time.Second, Sight{Has: true, Condition: InSync, For: 61 * second}},
-		"an error":              {up, `"web":{"state":"up","error":"x",` + minute + `}`, 0, 0, Sight{Has: true, Condition: Off, For: 60 * second}},
-		"declared a moment ago": {up, `"web":{"state":"paused",` + minute + `}`, 1, 0, Sight{Has: true, Condition: Off}},
-		"another config":        {`"web":{"state":"up","config":{"a":1}}`, up, 0, 0, Sight{Condition: Off, For: Untold}},
-		"a new agent":           {``, ``, 0, 0, Sight{Condition: InSync, For: forever}},
-		"stale":                 {up, up, 0, 31 * time.Second, Sight{Has: true, Condition: Silent, For: Untold}},
-		"destroyed":             {`"web":{"state":"destroyed"}`, up, 0, 0, Sight{Barred: Destroyed, Condition: Off, For: Untold}},
-		"unreadable":            {`"web":{"state":"sideways"}`, up, 0, 0, Sight{Barred: Unreadable, Condition: Off, For: Untold}},
+		"another agent is off":  {up + `,"db":{"state":"up"},"x":7`, up, 1, 0, Observation{Has: true, Condition: InSync, For: UnknownDuration}},
+		"its clock is wrong":    {up, `"web":{"state":"up",` + minute + `}`, 0, time.Second, Observation{Has: true, Condition: InSync, For: 61 * second}},
+		"an error":              {up, `"web":{"state":"up","error":"x",` + minute + `}`, 0, 0, Observation{Has: true, Condition: OutOfSync, For: 60 * second}},
+		"declared a moment ago": {up, `"web":{"state":"paused",` + minute + `}`, 1, 0, Observation{Has: true, Condition: OutOfSync}},
+		"another config":        {`"web":{"state":"up","config":{"a":1}}`, up, 0, 0, Observation{Condition: OutOfSync, For: UnknownDuration}},
+		"a new agent":           {``, ``, 0, 0, Observation{Condition: InSync, For: forever}},
+		"stale":                 {up, up, 0, 31 * time.Second, Observation{Has: true, Condition: Silent, For: UnknownDuration}},
+		"destroyed":             {`"web":{"state":"destroyed"}`, up, 0, 0, Observation{Barred: Destroyed, Condition: OutOfSync, For: UnknownDuration}},
+		"unreadable":            {`"web":{"state":"sideways"}`, up, 0, 0, Observation{Barred: Unreadable, Condition: OutOfSync, For: UnknownDuration}},
 	} {
 		d, err := DecodeDeclared([]byte(`{"agents":{` + c.declared + `}}`))
 		r, unread := DecodeReported(fmt.Appendf(nil, `{"wanted_revision":%d,"reported_at":"2001-01-01T00:01:00Z","agents":{%s}}`, 5-c.behind, c.reported))
 		if err != nil || unread != nil {
 			t.Fatal(name, "cannot be read")
 		}
-		s := p.Lens().See(&Stored[Declared]{Value: d, Revision: 5, Time: now}, &Stored[Reported]{Value: r, Revision: 1, Time: now.Add(-c.age)}, now)
-		if got := (Sight{Has: s.Has, Barred: s.Barred, Condition: s.Condition, For: s.For}); got != c.want {
+		s := p.Observer().Compare(&Stored[Declared]{Value: d, Revision: 5, Time: now}, &Stored[Reported]{Value: r, Revision: 1, Time: now.Add(-c.age)}, now)
+		if got := (Observation{Has: s.Has, Barred: s.Barred, Condition: s.Condition, For: s.For}); got != c.want {
 			t.Errorf("%s: %+v; want %+v", name, got, c.want)
 		}
 	}
@@ -47,8 +47,8 @@ func TestLens_FindsItsAgentsAmongOthersOfAnySize(t *testing.T) {
 	long, now := strings.Repeat("b", 1000), time.Now()
 	d, _ := DecodeDeclared(fmt.Appendf(nil, `{"agents":{"e":%s,"d":%[1]s,"b":%[1]s,"a":%[1]s}}`, up))
 	r, _ := DecodeReported(fmt.Appendf(nil, `{"agents":{"d":{"state":"up","error":%q},%[1]q:{"config_hash":%[1]q},"":{},"b":%s}}`, long, up))
-	s := p.Lens().See(&Stored[Declared]{Value: d, Revision: 1}, &Stored[Reported]{Value: r, Revision: 1, Time: now}, now)
-	if s.Has || s.Barred != "" || s.Condition != Off || s.problem() != ("d: " + long)[:maxErrorLen] {
+	s := p.Observer().Compare(&Stored[Declared]{Value: d, Revision: 1}, &Stored[Reported]{Value: r, Revision: 1, Time: now}, now)
+	if s.Has || s.Barred != "" || s.Condition != OutOfSync || s.problem() != ("d: " + long)[:maxErrorLen] {
 		t.Errorf("%+v", s)
 	}
 }
@@ -68,9 +68,9 @@ func TestHiveOfTenAgents_IsKeptInFewBytes(t *testing.T) {
 
 func TestHealth_CountsFromTheReportOfTheChange(t *testing.T) {
 	p, _ := parse(`"healthy_for":"2s"`)
-	l := Look{Record: Begin("id", p, 1, second), Hives: []Hive{{At: 2, Made: 2, Phase: Changed, Counts: true, Unwell: true}}}
+	l := Pass{Record: Begin("id", p, 1, second), Hives: []Hive{{At: 2, Made: 2, Phase: Changed, Counts: true, Unwell: true}}}
 	for n := Millis(1); n <= 7; n++ {
-		l.Now, l.Sights = n*second, []Sight{{Revision: 2, Has: true, Condition: InSync, For: 3600 * second, Follows: 1 + uint64(n/5)}}
+		l.Now, l.Sights = n*second, []Observation{{Revision: 2, Has: true, Condition: InSync, For: 3600 * second, Follows: 1 + uint64(n/5)}}
 		if l.Advance(nil); l.Ended() != (n == 7) {
 			t.Fatalf("it is %s at second %d; the report came at second 5", l.State, n)
 		}
@@ -83,7 +83,7 @@ func TestRecordFromABackup_FindsWhatWasChangedSince(t *testing.T) {
 	backup := s.clone()
 	s.run(3 * second)
 	s.Record, s.hives = backup.Record, backup.hives
-	s.Return()
+	s.RollBack()
 	if s.run(10 * second); s.show() != "bb. returned step=1" {
 		t.Error(s.show())
 	}
@@ -91,10 +91,10 @@ func TestRecordFromABackup_FindsWhatWasChangedSince(t *testing.T) {
 
 func TestStatus_KeepsTheErrorOfAHiveThatFailsBetweenTwoCrashes(t *testing.T) {
 	p, _ := parse(`"healthy_for":"2s","deadline":"3s"`)
-	l := Look{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", Phase: Changed, Counts: true}}}
-	for l.Sights = []Sight{{Has: true, Condition: Off, Agent: "web", Error: "no\nport"}}; l.Moving(); l.Now += second {
+	l := Pass{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", Phase: Changed, Counts: true}}}
+	for l.Sights = []Observation{{Has: true, Condition: OutOfSync, Agent: "web", Error: "no\nport"}}; l.Moving(); l.Now += second {
 		l.Advance(nil)
-		l.Sights[0] = Sight{Has: true, Condition: InSync}
+		l.Sights[0] = Observation{Has: true, Condition: InSync}
 	}
 	if got := l.Status("").Worst[0]; got != (wire.RolloutHive{Hive: "h1", Why: "failed", Error: "web: no port"}) {
 		t.Errorf("%+v", got)
@@ -103,8 +103,8 @@ func TestStatus_KeepsTheErrorOfAHiveThatFailsBetweenTwoCrashes(t *testing.T) {
 
 func TestStatus_OmitsAnErrorFromBeforeTheChange(t *testing.T) {
 	p, _ := parse(``)
-	l := Look{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", At: 2, Made: 2, Phase: Changed, Counts: true}}}
-	l.Sights = []Sight{{Revision: 2, Follows: 1, Has: true, Condition: Off, Agent: "web", Error: "of the last version"}}
+	l := Pass{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", At: 2, Made: 2, Phase: Changed, Counts: true}}}
+	l.Sights = []Observation{{Revision: 2, Follows: 1, Has: true, Condition: OutOfSync, Agent: "web", Error: "of the last version"}}
 	if l.Advance(nil); l.Status("").Worst[0].Error != "the hive has not applied its latest declaration" {
 		t.Errorf("%+v", l.Status("").Worst)
 	}
@@ -116,9 +116,9 @@ func TestHealth_NeedsAPassedCheckAfterHealthyFor(t *testing.T) {
 		confirmed Millis // when a check passes again; until then reports repeat the one of second 1
 		want      wire.RolloutStage
 	}{{25 * second, wire.RolloutDone}, {35 * second, wire.RolloutHalted}} {
-		l := Look{Record: Begin("id", p, 1, 0), Hives: []Hive{{Phase: Changed, Counts: true, Unwell: true, At: 2, Made: 2}}}
+		l := Pass{Record: Begin("id", p, 1, 0), Hives: []Hive{{Phase: Changed, Counts: true, Unwell: true, At: 2, Made: 2}}}
 		for l.Now = second; l.Moving(); l.Now += second {
-			l.Sights = []Sight{{Revision: 2, Follows: 2, Has: true, Condition: InSync, For: l.Now}}
+			l.Sights = []Observation{{Revision: 2, Follows: 2, Has: true, Condition: InSync, For: l.Now}}
 			if l.Now < c.confirmed {
 				l.Sights[0].CheckAge = l.Now - second
 			}
@@ -140,8 +140,8 @@ func TestLens_SeesWhatStatusSees(t *testing.T) {
 	} {
 		d, _ := DecodeDeclared([]byte(`{"agents":{"web":` + c.declared + `}}`))
 		r, _ := DecodeReported([]byte(`{` + c.report + `,"agents":{"web":{"state":"up"}}}`))
-		s := p.Lens().See(&Stored[Declared]{Value: d, Revision: 5, Time: now}, &Stored[Reported]{Value: r, Revision: 1, Time: now}, now)
-		if s.Condition != Off || s.problem() != c.want {
+		s := p.Observer().Compare(&Stored[Declared]{Value: d, Revision: 5, Time: now}, &Stored[Reported]{Value: r, Revision: 1, Time: now}, now)
+		if s.Condition != OutOfSync || s.problem() != c.want {
 			t.Errorf("%s: %+v", c.report, s)
 		}
 	}
@@ -149,9 +149,9 @@ func TestLens_SeesWhatStatusSees(t *testing.T) {
 
 func TestSteps_AnIdleHiveDoesNotFillOne(t *testing.T) {
 	p, _ := parse(`"steps":["1","100%"]`)
-	l := Look{Record: Begin("id", p, 2, 0), Hives: []Hive{{Phase: Changed, Counts: true}, {}}}
-	l.Sights = []Sight{{Has: true, Idle: true, Condition: InSync, For: forever}, {Condition: InSync, For: forever}}
-	if l.Advance(nil); l.Step != 0 || l.Hives[1].Phase != Placed {
+	l := Pass{Record: Begin("id", p, 2, 0), Hives: []Hive{{Phase: Changed, Counts: true}, {}}}
+	l.Sights = []Observation{{Has: true, Idle: true, Condition: InSync, For: forever}, {Condition: InSync, For: forever}}
+	if l.Advance(nil); l.Step != 0 || l.Hives[1].Phase != Selected {
 		t.Errorf("the running hive should be the first step: %+v", l)
 	}
 }
@@ -164,10 +164,10 @@ func TestInherit_TheSlotStaysWithTheHiveThatWasStopped(t *testing.T) {
 		{Name: "h1", Phase: Changed, Counts: true, Unwell: true}, {Name: "h2", Phase: Changed, Counts: true, Unwell: true, Slot: true},
 	})
 	for _, h2Down := range []Millis{0, 3 * second} {
-		l := Look{Record: Begin("id", p, 2, 0), Hives: []Hive{{Name: "h1"}, {Name: "h2"}}}
+		l := Pass{Record: Begin("id", p, 2, 0), Hives: []Hive{{Name: "h1"}, {Name: "h2"}}}
 		Inherit(l.Hives, listed)
-		l.Sights = []Sight{{Condition: Off, downFor: 16 * second}, {Condition: Off, downFor: h2Down}}
-		if l.Advance(nil); l.Hives[0].Phase != Waiting || l.Hives[1].Phase != Placed {
+		l.Sights = []Observation{{Condition: OutOfSync, downFor: 16 * second}, {Condition: OutOfSync, downFor: h2Down}}
+		if l.Advance(nil); l.Hives[0].Phase != Waiting || l.Hives[1].Phase != Selected {
 			t.Errorf("h2 is down for %s: %+v", h2Down, l.Hives)
 		}
 	}
@@ -175,10 +175,10 @@ func TestInherit_TheSlotStaysWithTheHiveThatWasStopped(t *testing.T) {
 
 func TestInherit_AHiveThatWasSetOfflineGivesItsSlotBack(t *testing.T) {
 	p, _ := parse(``)
-	l := Look{Record: Begin("id", p, 2, 0), Hives: []Hive{{Name: "h1"}, {Name: "h2"}}}
+	l := Pass{Record: Begin("id", p, 2, 0), Hives: []Hive{{Name: "h1"}, {Name: "h2"}}}
 	Inherit(l.Hives, []string{"h1", "h1"})
-	l.Sights = []Sight{{Condition: Silent, Idle: true}, {Condition: InSync, For: forever}}
-	if l.Advance(nil); l.Hives[0].Phase != Waiting || l.Hives[1].Phase != Placed {
+	l.Sights = []Observation{{Condition: Silent, Idle: true}, {Condition: InSync, For: forever}}
+	if l.Advance(nil); l.Hives[0].Phase != Waiting || l.Hives[1].Phase != Selected {
 		t.Errorf("%+v", l.Hives)
 	}
 }

@@ -40,7 +40,7 @@ func findHive(hives []Hive, name string) *Hive {
 func Inherit(hives []Hive, unhealthy []string) {
 	seen := map[string]bool{}
 	for _, name := range unhealthy {
-		if h := findHive(hives, name); h != nil && (h.Left != "" || h.Phase == Waiting || h.Phase == Already) {
+		if h := findHive(hives, name); h != nil && (h.Left != "" || h.Phase == Waiting || h.Phase == AlreadyChanged) {
 			h.Inherited, h.Slot = true, h.Slot || seen[name]
 		}
 		seen[name] = true
@@ -103,9 +103,9 @@ func (r *Record) MarkSuperseded(hives []Hive, other *Record, theirs []Hive) (mar
 // of h reached that hive after the rollout of earlier did.
 func (h *Hive) supersedes(earlier *Hive) bool {
 	switch {
-	case h.Phase == Already: // h's rollout wrote nothing, but found its agents healthy as of revision At
+	case h.Phase == AlreadyChanged: // h's rollout wrote nothing, but found its agents healthy as of revision At
 		return h.Left == "" && !h.Unwell && earlier.Made != 0 && h.At >= earlier.Made
-	case h.Phase != Changed && h.Phase != Recalled: // h's change is not in the declaration
+	case h.Phase != Changed && h.Phase != SelectedForRollback: // h's change is not in the declaration
 		return false
 	case earlier.Made != 0:
 		return h.Made > earlier.Made
@@ -122,7 +122,7 @@ func (h *Hive) supersedes(earlier *Hive) bool {
 //
 // marked holds the hives that [Record.MarkSuperseded] has marked, keyed by index into l.Hives. by
 // holds the names of the later rollouts.
-func (l *Look) Supersede(marked map[int]Hive, by []string) {
+func (l *Pass) Supersede(marked map[int]Hive, by []string) {
 	if l.State != wire.RolloutHalted || len(by) == 0 {
 		return
 	}
@@ -131,7 +131,7 @@ func (l *Look) Supersede(marked map[int]Hive, by []string) {
 		s := l.Sights[i] // the hive's current observation
 		// For is how long the hive has been in its condition, or Untold if that is unknown.
 		// Revertible lists the agents that this rollout could still roll back.
-		recovered := s.Condition == InSync && (s.For == Untold || s.For >= l.Plan.HealthyFor)
+		recovered := s.Condition == InSync && (s.For == UnknownDuration || s.For >= l.Plan.HealthyFor)
 		if h.Phase == Changed && (!takenOver && h.Left == "" || takenOver && !recovered && len(l.Plan.Revertible(&m)) > 0) {
 			return
 		}
@@ -173,8 +173,8 @@ func (r *Record) Yield(hives []Hive) (workLeft bool) {
 			if superseded && h.Left == "" {
 				h.Left = Touched
 			}
-		case h.Phase == Waiting || h.Phase == Already || h.Phase == Back || h.Phase == Stuck: // nothing to roll back
-		case superseded && h.Phase != Placed && len(r.Plan.Revertible(h)) == 0:
+		case h.Phase == Waiting || h.Phase == AlreadyChanged || h.Phase == RolledBack || h.Phase == Stuck: // nothing to roll back
+		case superseded && h.Phase != Selected && len(r.Plan.Revertible(h)) == 0:
 			h.Phase, h.Left, yielded = Stuck, Touched, true
 		default:
 			workLeft = true

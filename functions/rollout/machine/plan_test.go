@@ -85,7 +85,7 @@ func TestRecord_IsSmallHoweverManyHivesThereAre(t *testing.T) {
 	r.Blocks = slices.Repeat([]uint64{math.MaxUint32}, len(r.Blocks))
 	r.Tally.Worst = slices.Repeat([]wire.RolloutHive{{Hive: long, Error: strings.Repeat(`"`, maxErrorLen)}}, maxWorst)
 	h := Hive{
-		long, math.MaxUint32, Recalled, math.MaxUint32, Unreadable, true, true, true, true, true, true, 60 * year, year / 365, year / 365,
+		long, math.MaxUint32, SelectedForRollback, math.MaxUint32, Unreadable, true, true, true, true, true, true, 60 * year, year / 365, year / 365,
 		true, true, math.MaxUint64, strings.Join(agentconfig.Features(), ","), agentSet{math.MaxUint64, math.MaxUint64}, true,
 	}
 	if record, block := len(Encode(r)), len(Encode(Block{Hives: slices.Repeat([]Hive{h}, BlockSize)})); record > limit || block > 2*limit {
@@ -100,7 +100,7 @@ func TestRecord_Turns(t *testing.T) {
 		"done": "- - returning -", "cancelled": "- - returning cancelled", "superseded": "- running returning -",
 	} {
 		var got []string
-		for _, turn := range []func(*Record) bool{(*Record).Pause, (*Record).Resume, (*Record).Return, (*Record).Cancel} {
+		for _, turn := range []func(*Record) bool{(*Record).Pause, (*Record).Resume, (*Record).RollBack, (*Record).Cancel} {
 			r := Record{State: from}
 			if !turn(&r) && r.State == from {
 				r.State = "-"

@@ -99,7 +99,7 @@ func (r *Record) Pause() bool {
 func (r *Record) Resume() bool {
 	failed := r.State == wire.RolloutHalted || r.State == wire.RolloutSuperseded
 	if automatic := r.Automatic; r.RollbackFailure != "" {
-		r.Return()
+		r.RollBack()
 		r.Automatic = automatic
 		return true
 	}
@@ -113,9 +113,9 @@ func (r *Record) Resume() bool {
 	return r.State == wire.RolloutRunning
 }
 
-// Return starts a rollback, or continues one that has halted, unless one is running or has finished.
+// RollBack starts a rollback, or continues one that has halted, unless one is running or has finished.
 // An automatic rollback becomes one on request. Return is allowed in every state, so it returns true.
-func (r *Record) Return() bool {
+func (r *Record) RollBack() bool {
 	if r.State == wire.RolloutCancelled || r.State == wire.RolloutSuperseded {
 		r.Message = ""
 	}
@@ -154,13 +154,13 @@ func joinMessages(a, b string) string {
 	return a + "; " + b
 }
 
-// ForthID returns the request ID (idempotency key) with which the change is written to each hive's
+// ChangeID returns the request ID (idempotency key) with which the change is written to each hive's
 // desired state. To cancel a write that may be in flight, a replica sends an empty change with the
 // same ID. Only the request that arrives first takes effect.
-func (r *Record) ForthID() string { return r.ID + "-forth" }
+func (r *Record) ChangeID() string { return r.ID + "-forth" }
 
-// BackID returns the request ID with which the rollback is written to each hive.
-func (r *Record) BackID() string { return r.ID + "-back" }
+// RollbackID returns the request ID with which the rollback is written to each hive.
+func (r *Record) RollbackID() string { return r.ID + "-back" }
 
 // The record is saved after a pass at least once per save interval, so a much longer gap between
 // saved passes means that no replica was driving the rollout.
@@ -196,11 +196,11 @@ func (r *Record) tick(now Millis) (elapsed Millis) {
 	return elapsed
 }
 
-// Newsworthy reports whether r should be saved over previous, the record that it was derived from,
+// NeedsSave reports whether r should be saved over previous, the record that it was derived from,
 // even if no hive has changed. That is the case if the save interval has passed, if the NATS
 // server's clock was set back by a second or more, or if State, Step, Renew, Ticking or Tally
 // differs.
-func (r *Record) Newsworthy(previous *Record) bool {
+func (r *Record) NeedsSave(previous *Record) bool {
 	interval := idleSaveInterval
 	if r.Moving() {
 		interval = r.saveInterval()

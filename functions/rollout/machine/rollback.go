@@ -10,8 +10,8 @@ import (
 )
 
 // rollBack advances a rollback as far as it can go now. It returns a description of what the rollback
-// then waits for, or "" if it has ended or halted. waited is as for [Look.rollForward].
-func (l *Look) rollBack(waited Millis) (waitingFor string) {
+// then waits for, or "" if it has ended or halted. waited is as for [Pass.rollForward].
+func (l *Pass) rollBack(waited Millis) (waitingFor string) {
 	g := l.classify()
 	if l.isRolledBack(g) {
 		l.endRollback()
@@ -44,7 +44,7 @@ func (l *Look) rollBack(waited Millis) (waitingFor string) {
 }
 
 // describeFirst returns the problem of the first of the given hives, as a suffix for a message.
-func (l *Look) describeFirst(hives []int) string {
+func (l *Pass) describeFirst(hives []int) string {
 	if problem := l.observation(hives[0]).problem(); problem != "" {
 		return " (on " + l.Hives[hives[0]].Name + ", " + problem + ")"
 	}
@@ -53,21 +53,21 @@ func (l *Look) describeFirst(hives []int) string {
 
 // isRolledBack reports whether the rollback has nothing left to write, and has evidence that it has
 // worked. A hive that another rollout has broken, and that this one has not written, is not its concern.
-func (l *Look) isRolledBack(g *hiveGroups) bool {
+func (l *Pass) isRolledBack(g *hiveGroups) bool {
 	return g.waiting == 0 && (g.proven || len(g.unproven) == 0) &&
-		!slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.writePending() || h.Phase == Back && h.usesBudget() })
+		!slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.writePending() || h.Phase == RolledBack && h.usesBudget() })
 }
 
 // endRollbackIfRecovered ends a rollback that had written every hive before it halted, once they are
 // healthy after all.
-func (l *Look) endRollbackIfRecovered() {
+func (l *Pass) endRollbackIfRecovered() {
 	if l.isRolledBack(l.classify()) {
 		l.endRollback()
 	}
 }
 
 // endRollback moves the rollout to the state "returned", and names the hives that are not as they were.
-func (l *Look) endRollback() {
+func (l *Pass) endRollback() {
 	var skipped, stuck, silent []int
 	for i := range l.Hives {
 		switch h := &l.Hives[i]; {

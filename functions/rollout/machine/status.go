@@ -45,7 +45,7 @@ const maxWorst = 20
 // summarize computes the Tally of the reconcile pass l. Each hive is in at most one of the
 // categories skipped ("left_alone"), failed, done, out of sync ("off") and silent (no recent
 // report). Hives that were fully rolled back are also counted in Back.
-func (l *Look) summarize(waitingFor string) Tally {
+func (l *Pass) summarize(waitingFor string) Tally {
 	t := Tally{Seen: true, WaitingFor: waitingFor, Said: l.lastErrors()}
 	var failed, outOfSync, silent, skipped []wire.RolloutHive
 	for i := range l.Hives {
@@ -62,12 +62,12 @@ func (l *Look) summarize(waitingFor string) Tally {
 			add(&t.Failed, &failed, "failed")
 		case h.healthyWithChange() && s.Has: // s.Has: the hive's desired state still contains the change
 			t.Done++
-		case s.Condition == Off:
+		case s.Condition == OutOfSync:
 			add(&t.Off, &outOfSync, "off")
 		case s.Condition == Silent:
 			add(&t.Silent, &silent, "silent")
 		}
-		if h.Phase == Back && h.Left == "" && !h.Partial {
+		if h.Phase == RolledBack && h.Left == "" && !h.Partial {
 			t.Back++
 		}
 		t.Due = t.Due || h.writePending()
@@ -80,12 +80,12 @@ func (l *Look) summarize(waitingFor string) Tally {
 // lastErrors computes [Tally.Said]. It covers hives that are unhealthy after this rollout's change
 // or an earlier rollout's (Inherited) and count against the limit on unhealthy hives (usesBudget).
 // It also keeps the entries of hives that have failed.
-func (l *Look) lastErrors() map[string]string {
+func (l *Pass) lastErrors() map[string]string {
 	errs := map[string]string{}
 	for i := 0; i < len(l.Hives) && len(errs) < maxWorst; i++ {
 		h, s := &l.Hives[i], l.observation(i)
 		switch unhealthy := (h.Phase == Changed || h.Inherited) && h.usesBudget(); {
-		case unhealthy && s.Condition == Off && s.Error != "":
+		case unhealthy && s.Condition == OutOfSync && s.Error != "":
 			errs[h.Name] = s.problem()
 		case (unhealthy || h.Failed) && l.Tally.Said[h.Name] != "":
 			errs[h.Name] = l.Tally.Said[h.Name]
@@ -97,7 +97,7 @@ func (l *Look) lastErrors() map[string]string {
 // describeProblem returns the error text for a hive in the status. s is the pass's observation of
 // the hive, and lastError is its entry in [Tally.Said]. The cause of a failure stays visible after
 // the hive has recovered or been rolled back.
-func (l *Look) describeProblem(h *Hive, s Sight, lastError string) string {
+func (l *Pass) describeProblem(h *Hive, s Observation, lastError string) string {
 	switch {
 	case h.Partial:
 		return "rolled back, except for agents that were changed after the rollout"

@@ -54,12 +54,12 @@ func (s simulation) run(d Millis) {
 			case h.diedAt != 0, n == "silent", n == "dies" && h.changeRev != 0:
 				s.setCondition(i, Silent)
 			case n == "off", n == "breaks" && h.hasChange(), n == "fixed" && !h.hasChange(), n == "revoked" && h.rollbackRev != 0:
-				s.setCondition(i, Off)
+				s.setCondition(i, OutOfSync)
 			case n == "crashes" && h.hasChange() && s.now-h.since >= 5*second, n == "flaps" && s.now/second%2 == 0:
 				s.setDown(i, max(h.downFor, 1))
 			case n == "decays" && h.changeRev != 0 && (h.downFor == forever || h.condition == InSync && s.now-h.since >= second),
 				n == "relapses" && h.rollbackRev != 0 && s.now/second%4 != 0:
-				s.setCondition(i, Off)
+				s.setCondition(i, OutOfSync)
 			case n == "stuck":
 				s.hosts[i].stopped = false
 				s.setDown(i, 0)

@@ -59,7 +59,7 @@ func newWorld(n int, p Plan) *world {
 
 // inherit marks hive i as left unhealthy by an earlier rollout.
 func (w *world) inherit(i int) {
-	w.setCondition(i, Off)
+	w.setCondition(i, OutOfSync)
 	w.hosts[i].inherited, w.hosts[i].stopped = true, true
 	Inherit(w.hives, []string{w.hives[i].Name, w.hives[i].Name})
 }
@@ -76,7 +76,7 @@ func (h *host) serves() bool { return h.condition != Silent && h.downFor < resta
 // setDown puts hive i out of sync, with an instance that has been down for d. One that is up has not
 // applied its declaration.
 func (w *world) setDown(i int, d Millis) {
-	w.setCondition(i, Off)
+	w.setCondition(i, OutOfSync)
 	if h := &w.hosts[i]; d > 0 || !h.stopped {
 		h.downFor = d
 	}
@@ -90,7 +90,7 @@ func (w *world) setCondition(i int, c Condition) {
 	if h := &w.hosts[i]; h.condition != c {
 		// If reports omit the time, a restart of the agents during the silence is undetectable.
 		h.healthy = c == InSync && w.noSince && h.wasHealthy && h.condition == Silent
-		h.condition, h.since, h.wasHealthy = c, w.now, h.wasHealthy && c != Off
+		h.condition, h.since, h.wasHealthy = c, w.now, h.wasHealthy && c != OutOfSync
 		if c == InSync && w.noSince && w.Ended() { // no pass observed the hive out of sync, and no report will show it
 			h.healthy = !w.hives[i].Unwell
 		}
@@ -128,17 +128,17 @@ func (w *world) changeManually(i int) {
 	}
 }
 
-func (w *world) observations() []Sight {
-	all := make([]Sight, len(w.hosts))
+func (w *world) observations() []Observation {
+	all := make([]Observation, len(w.hosts))
 	for i, h := range w.hosts {
-		all[i] = Sight{Revision: h.revision, Has: h.hasChange(), Condition: h.condition, For: w.now - h.since, Follows: h.revision}
+		all[i] = Observation{Revision: h.revision, Has: h.hasChange(), Condition: h.condition, For: w.now - h.since, Follows: h.revision}
 		if h.diedAt != 0 {
 			all[i].Age = w.now - h.diedAt
 		}
-		all[i].downFor, all[i].applied, all[i].otherConfig = h.downFor, h.condition == InSync, h.condition == Off && h.downFor == 0
+		all[i].downFor, all[i].applied, all[i].otherConfig = h.downFor, h.condition == InSync, h.condition == OutOfSync && h.downFor == 0
 		all[i].WasOff = h.condition == Silent && !h.wasHealthy
 		if w.noSince || h.condition == Silent {
-			all[i].For = Untold
+			all[i].For = UnknownDuration
 		}
 	}
 	return all
@@ -159,12 +159,12 @@ func (w *world) reconcile(f passFault) {
 	if w.Ended() {
 		return
 	}
-	l := Look{Record: w.Record, Hives: slices.Clone(w.hives), Sights: w.observations(), Now: w.now}
-	var answers []Answer
-	for _, o := range l.Orders() {
+	l := Pass{Record: w.Record, Hives: slices.Clone(w.hives), Sights: w.observations(), Now: w.now}
+	var answers []Result
+	for _, o := range l.Requests() {
 		w.checkOrder(o)
 		if f == requestsDelayed {
-			w.hosts[o.Hive].delayed = w.hosts[o.Hive].delayed || o.Verb == Forth
+			w.hosts[o.Hive].delayed = w.hosts[o.Hive].delayed || o.Verb == Write
 		} else if a := w.execute(o); f == noFault {
 			answers = append(answers, a)
 		}
@@ -175,23 +175,23 @@ func (w *world) reconcile(f passFault) {
 	l.Sights = w.observations()
 	l.Advance(answers)
 	w.checkPass(&l)
-	if !slices.Equal(l.Hives, w.hives) || l.Newsworthy(&w.Record) {
+	if !slices.Equal(l.Hives, w.hives) || l.NeedsSave(&w.Record) {
 		w.Record, w.hives = l.Record, l.Hives
 	}
 }
 
 // execute simulates the declare function's handling of an order.
-func (w *world) execute(o Order) Answer {
-	h, a := &w.hosts[o.Hive], Answer{Order: o}
+func (w *world) execute(o Request) Result {
+	h, a := &w.hosts[o.Hive], Result{Request: o}
 	switch o.Verb {
 	case Check:
-	case Forth:
+	case Write:
 		if h.acceptsChange() {
 			w.checkChange(o.Hive)
 			h.budgeted = (h.healthy || h.inherited) && w.hives[o.Hive].Counts
 			h.changeRev = w.write(o.Hive)
 		}
-	case CallOff:
+	case Abandon:
 		h.cancelled = true
 	case Undo:
 		if h.hasChange() {
@@ -207,9 +207,9 @@ func (w *world) execute(o Order) Answer {
 		line := wire.HistoryLine{Revision: revision}
 		switch revision {
 		case h.changeRev:
-			line.RequestIDs = []string{w.ForthID()}
+			line.RequestIDs = []string{w.ChangeID()}
 		case h.rollbackRev:
-			line.RequestIDs = []string{w.BackID()}
+			line.RequestIDs = []string{w.RollbackID()}
 		case h.manualRev:
 			line.Agents = map[string]wire.AgentChange{"web": {}}
 		}
@@ -243,7 +243,7 @@ func disruptions(hives int) []event {
 	all := []event{
 		{"pause", func(w *world) { w.Pause() }},
 		{"resume", func(w *world) { w.Resume() }},
-		{"return", func(w *world) { w.Return() }},
+		{"return", func(w *world) { w.RollBack() }},
 		{"crash", func(w *world) { w.reconcile(crashed) }},
 		{"replies-lost", func(w *world) { w.reconcile(repliesLost) }},
 		{"delay", func(w *world) { w.reconcile(requestsDelayed) }},

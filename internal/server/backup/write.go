@@ -172,8 +172,8 @@ func (w *writer) getEach(ctx context.Context, stream string, last uint64, visit 
 func nextMessage(ctx context.Context, nc *nats.Conn, stream string, seq uint64) (*message, error) {
 	ctx, cancel := flow.WithSilence(ctx, nc, requestTimeout)
 	defer cancel()
-	var got server.Got
-	switch err := requestJSON(ctx, nc, wire.APIMessageGet(stream), server.Get{NextFor: ">", Seq: seq + 1}, &got); {
+	var got server.GetReply
+	switch err := requestJSON(ctx, nc, wire.APIMessageGet(stream), server.GetRequest{NextFor: ">", Seq: seq + 1}, &got); {
 	case err != nil:
 		return nil, cmp.Or(context.Cause(ctx), err)
 	case got.Error == nil:

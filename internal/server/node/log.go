@@ -92,7 +92,7 @@ func (l *usersLog) get(ctx context.Context, seq uint64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	var got server.Got
+	var got server.GetReply
 	if err := json.Unmarshal(m.Data, &got); err != nil {
 		return nil, err
 	}

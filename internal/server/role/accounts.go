@@ -110,7 +110,7 @@ func Imports() (services, streams []string) {
 			outside = append(outside, wildcard.builtInPermissions())
 		}
 	}
-	boundary := runtime.BorderOf(inside, outside)
+	boundary := runtime.AccountBoundaryOf(inside, outside)
 	// The reply of a custom function can be any JSON object. Through an import without a wildcard, a
 	// caller could turn it into a request to delete a dead letter.
 	boundary.Asked[slices.Index(boundary.Asked, wire.APIMessageDelete(wire.StreamDead))] = wire.APIMessageDelete("*")

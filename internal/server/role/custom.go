@@ -16,7 +16,7 @@ import (
 // the imports. A reply that a function misdirects stays in its account, like those of AccountOutside.
 //
 // Callers in AccountOutside reach a function through a service import. AccountInside may import
-// nothing (see [spec.Border]), so AccountCustom imports its admins' requests as a stream instead.
+// nothing (see [spec.AccountBoundary]), so AccountCustom imports its admins' requests as a stream instead.
 
 // AccountCustom is the account of all custom functions.
 const AccountCustom = "MUSTER_CUSTOM"

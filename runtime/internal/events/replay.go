@@ -26,7 +26,7 @@ import (
 // event is the last event that was copied from the bucket, and event.revision is its bucket
 // sequence.
 func (s *Source) replaySkipped(ctx context.Context, event lastEvent) error {
-	origin, err := s.bucket.Get(ctx, server.Get{Seq: event.revision})
+	origin, err := s.bucket.Get(ctx, server.GetRequest{Seq: event.revision})
 	if err != nil || origin.Revision != 0 && event.isCopyOf(origin) { // the sequence was not reused
 		return err
 	}

@@ -47,7 +47,7 @@ type Source struct {
 // must not wait for [Source.AwaitAligned].
 type Bucket struct {
 	// Get reads one message.
-	Get func(ctx context.Context, req server.Get) (store.Revision, error)
+	Get func(ctx context.Context, req server.GetRequest) (store.Revision, error)
 	// Last reads the last revision of a key.
 	Last func(ctx context.Context, key string) (store.Revision, error)
 	// After reads the first revision of a key with a sequence above seq.
@@ -144,5 +144,5 @@ var closedChan = func() chan struct{} { c := make(chan struct{}); close(c); retu
 // firstRecordFrom reads the first revision of any record with a sequence of at least seq. It skips
 // internal keys, which do not become events.
 func (s *Source) firstRecordFrom(ctx context.Context, seq uint64) (store.Revision, error) {
-	return s.bucket.Get(ctx, server.Get{NextFor: wire.RecordSubjects(s.spec.Name, 1), Seq: seq})
+	return s.bucket.Get(ctx, server.GetRequest{NextFor: wire.RecordSubjects(s.spec.Name, 1), Seq: seq})
 }

@@ -74,7 +74,7 @@ type lastEvent struct {
 
 // lastEventRequest returns the request for the bucket's last event.
 func (s *Source) lastEventRequest() *nats.Msg {
-	body, err := json.Marshal(server.Get{LastFor: wire.EventSubject(wire.EventKind(s.spec.EventType), "*")})
+	body, err := json.Marshal(server.GetRequest{LastFor: wire.EventSubject(wire.EventKind(s.spec.EventType), "*")})
 	if err != nil {
 		panic(err) // unreachable: the struct holds only a valid subject
 	}
@@ -94,7 +94,7 @@ func (s *Source) readLastEvent(ctx context.Context) (lastEvent, error) {
 // parseLastEvent decodes the result of a lastEventRequest. ok is false if the request failed or the
 // reply is malformed. If there is no event, ok is true and the event is zero.
 func parseLastEvent(reply *nats.Msg, err error) (event lastEvent, ok bool) {
-	var got server.Got
+	var got server.GetReply
 	if err != nil || json.Unmarshal(reply.Data, &got) != nil {
 		return event, false
 	}

@@ -218,7 +218,7 @@ func (t *Tracker) checkReadPermission(ctx context.Context) (checked bool) {
 	err := t.link.Ask(ctx, wire.APIUserInfo, nil, &user)
 	p := user.Data.Permissions
 	t.canRead.Store(err == nil && (p == nil || p.Publish.Covers(wire.APIMessageGet(t.spec.Name))))
-	if err != nil && !t.link.Refused(wire.APIUserInfo, start) {
+	if err != nil && !t.link.DeniedPublish(wire.APIUserInfo, start) {
 		return false
 	}
 	t.permCheckedOn = connection

@@ -112,7 +112,7 @@ func (c *consumer) create(ctx context.Context, inbox string, timeout time.Durati
 	if c.Optional { // the server reports a permission violation asynchronously, and never replies
 		// Tries installs a handler for a permission violation that names c.Filter. The deferred
 		// call removes the handler.
-		defer c.Link.Tries(c.Filter, func() { deny(ErrNotPermitted) })()
+		defer c.Link.ExpectDenied(c.Filter, func() { deny(ErrNotPermitted) })()
 	}
 	created, err := c.Link.JS.CreateConsumer(ctx, c.Stream, jetstream.ConsumerConfig{
 		Name: c.Name + "-" + nuid.Next(), DeliverSubject: inbox, IdleHeartbeat: c.Heartbeat,

@@ -22,35 +22,35 @@ func appState(l wire.AppLine) string {
 // appGrade returns the same grade as the overview's section of apps.
 func appGrade(l wire.AppLine) spec.Grade {
 	if l.Down {
-		return spec.Wrong
+		return spec.Faulty
 	}
 	switch l.State {
 	case wire.AppHealthy:
 		if l.Message != "" { // some hives have drifted or are no longer selected
-			return spec.UnderWay
+			return spec.InProgress
 		}
-		return spec.Well
+		return spec.Healthy
 	case wire.AppUpdating, wire.AppRemoving:
-		return spec.UnderWay
+		return spec.InProgress
 	}
-	return spec.Wrong
+	return spec.Faulty
 }
 
 func appHiveGrade(state string) spec.Grade {
 	switch state {
 	case wire.AppHiveHealthy:
-		return spec.Well
+		return spec.Healthy
 	case wire.AppHivePending, wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed:
-		return spec.UnderWay
+		return spec.InProgress
 	}
-	return spec.Wrong
+	return spec.Faulty
 }
 
 func versionGrade(state string, appIsDown bool) spec.Grade {
 	if state == "good" && appIsDown { // it was good once, which says nothing about today
 		return ""
 	}
-	return map[string]spec.Grade{"good": spec.Well, "new": spec.UnderWay, "failed": spec.Wrong}[state]
+	return map[string]spec.Grade{"good": spec.Healthy, "new": spec.InProgress, "failed": spec.Faulty}[state]
 }
 
 // version displays a version number, or nothing for 0.

@@ -116,10 +116,10 @@ func (c *Cache) load(r Route) (Page, error) {
 
 // explain describes the failure of a load that began at start. An outage of NATS takes precedence
 // over err, because it also makes replicas appear unresponsive.
-func (c *Cache) explain(err error, start time.Time) glance.Blind {
+func (c *Cache) explain(err error, start time.Time) glance.Staleness {
 	outage := c.src.Outage(c.ctx)
 	if outage == nil {
-		return glance.Blind{Since: start, Why: err.Error()}
+		return glance.Staleness{Since: start, Why: err.Error()}
 	}
 	if outage.Since.After(start) {
 		outage.Since = start
@@ -140,7 +140,7 @@ func (p *Page) updated(loaded Page, start, now time.Time) *Page {
 		if j := slices.IndexFunc(p.Sections, func(o Section) bool { return o.Title == s.Title }); j >= 0 {
 			previous = p.Sections[j]
 		}
-		previous.Failure = continued(previous.Failure, glance.Blind{Since: start, Why: s.err.Error()})
+		previous.Failure = continued(previous.Failure, glance.Staleness{Since: start, Why: s.err.Error()})
 		loaded.Sections[i] = previous
 	}
 	return &loaded
@@ -149,7 +149,7 @@ func (p *Page) updated(loaded Page, start, now time.Time) *Page {
 // failed returns the successor of p after a failed load: p's sections, marked as out of date. If p
 // has none, the sections of stale take their place. An earlier "not found" is dropped, because the
 // object may have been created since.
-func (p *Page) failed(stale Page, failure glance.Blind, now time.Time) *Page {
+func (p *Page) failed(stale Page, failure glance.Staleness, now time.Time) *Page {
 	next := &Page{At: now, Failure: continued(p.Failure, failure), Sections: slices.Clone(p.Sections)}
 	if len(next.Sections) == 0 {
 		next.Sections = stale.Sections
@@ -169,7 +169,7 @@ func (p *Page) withoutFailures() *Page {
 }
 
 // continued returns failure, with the start time of the previous one if there is any.
-func continued(previous *glance.Blind, failure glance.Blind) *glance.Blind {
+func continued(previous *glance.Staleness, failure glance.Staleness) *glance.Staleness {
 	if previous != nil {
 		failure.Since = previous.Since
 	}

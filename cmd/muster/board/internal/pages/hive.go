@@ -22,11 +22,11 @@ const needsAttention = "needs attention"
 func hiveGrade(state string) spec.Grade {
 	switch state {
 	case wire.HiveInSync:
-		return spec.Well
+		return spec.Healthy
 	case wire.HiveUndeclared:
-		return spec.UnderWay
+		return spec.InProgress
 	}
-	return spec.Wrong
+	return spec.Faulty
 }
 
 // labelLinks links each label to the list of the hives that have it.
@@ -51,8 +51,8 @@ func loadHives(ctx context.Context, src Source, r Route) (Page, error) {
 	s := newList(r, found.Next, "hive", "state", "agents", "labels", "problem")
 	for _, h := range found.Hives {
 		state := badge(h.State, hiveGrade(h.State))
-		if h.Error != "" && hiveGrade(h.State) != spec.Wrong {
-			state = append(state, badge(needsAttention, spec.Wrong)...)
+		if h.Error != "" && hiveGrade(h.State) != spec.Faulty {
+			state = append(state, badge(needsAttention, spec.Faulty)...)
 		}
 		s.addRow(link(hives, h.Hive), state, number(h.Agents), labelLinks(h.Labels), text(h.Error))
 	}
@@ -135,14 +135,14 @@ func lastReport(ageMS int64) Cell {
 
 // undeclaredHive builds a page from the details of the error HiveNotDeclared.
 func undeclaredHive(details map[string]any) Page {
-	p := Page{State: wire.HiveUndeclared, Grade: spec.UnderWay, Message: "The hive has no declaration."}
+	p := Page{State: wire.HiveUndeclared, Grade: spec.InProgress, Message: "The hive has no declaration."}
 	s, reported := Section{Title: "summary"}, text("never")
 	if ageMS, ok := details["age_ms"].(float64); ok {
 		reported = lastReport(int64(ageMS))
 	}
 	s.addFact("last report", reported)
 	if agents, _ := details["undeclared"].([]any); len(agents) > 0 {
-		p.Grade, p.Message = spec.Wrong, "The hive runs agents, but has no declaration."
+		p.Grade, p.Message = spec.Faulty, "The hive runs agents, but has no declaration."
 		var names Cell
 		for _, name := range agents {
 			names = append(names, code(fmt.Sprint(name))...)
@@ -170,9 +170,9 @@ func declaredHive(status wire.HiveStatus, found *wire.HiveFound) Page {
 	s.addFact("state", badge(p.State, hiveGrade(p.State)))
 	p.State, p.Grade = stateLabel(p.State), hiveGrade(p.State)
 	if n := len(status.Undeclared); n > 0 && status.InSync {
-		p.State, p.Grade = "runs "+screen.Count(n, "undeclared agent"), spec.Wrong
+		p.State, p.Grade = "runs "+screen.Count(n, "undeclared agent"), spec.Faulty
 	} else if len(status.NeedsAttention) > 0 && status.InSync {
-		p.State, p.Grade, p.Message = needsAttention, spec.Wrong, "Crashes or a risk to data: "+truncate(strings.Join(status.NeedsAttention, ", "), maxTextLen)
+		p.State, p.Grade, p.Message = needsAttention, spec.Faulty, "Crashes or a risk to data: "+truncate(strings.Join(status.NeedsAttention, ", "), maxTextLen)
 	}
 	if status.AgeMS != nil {
 		reported = lastReport(*status.AgeMS)
@@ -196,7 +196,7 @@ func agentsSection(status wire.HiveStatus, declaration wire.Declaration) Section
 		Columns: []string{"agent", "state", "desired", "reported", "since", "restarts", "problem", "config"},
 	}
 	for _, name := range status.Undeclared {
-		s.addRow(text(name), badge("undeclared", spec.Wrong), nil, nil, nil, nil, text("the agent runs, but is not declared"), nil)
+		s.addRow(text(name), badge("undeclared", spec.Faulty), nil, nil, nil, nil, text("the agent runs, but is not declared"), nil)
 	}
 	rank := func(name string) int {
 		if status.Agents[name].InSync && !slices.Contains(status.NeedsAttention, name) {
@@ -226,11 +226,11 @@ func agentState(status wire.HiveStatus, name string) Cell {
 	case status.Stale:
 		return badge("unknown", glance.Unknown)
 	case !status.Agents[name].InSync:
-		return badge(wire.HiveOff, spec.Wrong)
+		return badge(wire.HiveOff, spec.Faulty)
 	case slices.Contains(status.NeedsAttention, name):
-		return badge(needsAttention, spec.Wrong)
+		return badge(needsAttention, spec.Faulty)
 	}
-	return badge(wire.HiveInSync, spec.Well)
+	return badge(wire.HiveInSync, spec.Healthy)
 }
 
 // describeCrashes returns "" for an agent that has not crashed.

@@ -10,11 +10,11 @@ import (
 	"muster/wire"
 )
 
-// Source sends the pages' requests. [glance.Eye] implements it. Every op that a page calls must be
-// listed in its function's [spec.Glance.Ops], or NATS denies the request.
+// Source sends the pages' requests. [glance.Poller] implements it. Every op that a page calls must be
+// listed in its function's [spec.StatusSection.Ops], or NATS denies the request.
 type Source interface {
 	Call(ctx context.Context, function, op string, body, reply any, ids ...string) error
-	Outage(ctx context.Context) *glance.Blind
+	Outage(ctx context.Context) *glance.Staleness
 }
 
 // errStale reports that a reply came from a fleet index that may be out of date.
@@ -47,7 +47,7 @@ func load(ctx context.Context, src Source, r Route) (Page, error) {
 	case hasCode(err, l.notFound):
 		return Page{NotFound: true, State: "not found", Message: fmt.Sprintf("No %s has this name. Names are case-sensitive.", r.Kind.singular())}, nil
 	case hasCode(err, wire.CorruptRecord):
-		return Page{State: stateUnreadable, Grade: spec.Wrong, Message: wire.AsError(err).Message}, nil
+		return Page{State: stateUnreadable, Grade: spec.Faulty, Message: wire.AsError(err).Message}, nil
 	}
 	return p, err
 }

@@ -34,7 +34,7 @@ type Page struct {
 
 	At time.Time // when the last attempt to load the page ended
 	// Failure is set if that attempt failed. The other fields then hold the last known state, if any.
-	Failure *glance.Blind
+	Failure *glance.Staleness
 }
 
 // Section is one card of a page. Its parts are displayed in the order of the fields.
@@ -47,9 +47,9 @@ type Section struct {
 	Empty   string // displayed instead of a table without rows, unless the section is out of date
 	Footer  Cell
 
-	AsOf    time.Time     // when the contents were observed; zero if that is unknown
-	Failure *glance.Blind // set if the contents are out of date
-	err     error         // why the loader could not get current contents
+	AsOf    time.Time         // when the contents were observed; zero if that is unknown
+	Failure *glance.Staleness // set if the contents are out of date
+	err     error             // why the loader could not get current contents
 }
 
 // Fact is a labelled value.
@@ -70,9 +70,9 @@ type Bar struct {
 func ratioBar(label string, done, total int, object spec.Grade) Bar {
 	switch {
 	case total > 0 && done >= total:
-		object = spec.Well
-	case object == spec.Well:
-		object = spec.UnderWay
+		object = spec.Healthy
+	case object == spec.Healthy:
+		object = spec.InProgress
 	}
 	return Bar{label, done, total, object}
 }

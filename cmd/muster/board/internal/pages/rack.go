@@ -24,7 +24,7 @@ func loadRacks(ctx context.Context, src Source, r Route) (Page, error) {
 	// The list does not show the problems of a rack that has joined, so request each status.
 	rows, err := parallel.Map(ctx, list.Racks, func(ctx context.Context, l wire.RackLine) ([]Cell, error) {
 		if l.Error != "" {
-			return []Cell{link(racks, l.Rack), badge(stateUnreadable, spec.Wrong), nil, nil}, nil
+			return []Cell{link(racks, l.Rack), badge(stateUnreadable, spec.Faulty), nil, nil}, nil
 		}
 		var status wire.RackStatus
 		if err := src.Call(ctx, wire.Join, "status", nil, &status, l.Rack); err != nil {
@@ -34,7 +34,7 @@ func loadRacks(ctx context.Context, src Source, r Route) (Page, error) {
 		state, grade := rack.state()
 		done, bars := 0, rack.bars()
 		for _, bar := range bars {
-			if bar.Grade == spec.Well {
+			if bar.Grade == spec.Healthy {
 				done++
 			}
 		}
@@ -116,17 +116,17 @@ func (r rack) state() (string, spec.Grade) {
 	joined := state == join.Completed || state == join.Initialized
 	switch {
 	case state == join.Failed:
-		return "failed", spec.Wrong
+		return "failed", spec.Faulty
 	case r.problem() != "" && joined:
-		return "in trouble", spec.Wrong
+		return "in trouble", spec.Faulty
 	case r.problem() != "" || state == join.InvalidMembershipSize:
-		return "held up", spec.Wrong
+		return "held up", spec.Faulty
 	case r.Change != nil:
-		return "changing", spec.UnderWay
+		return "changing", spec.InProgress
 	case joined:
-		return "joined", spec.Well
+		return "joined", spec.Healthy
 	}
-	return "joining", spec.UnderWay
+	return "joining", spec.InProgress
 }
 
 // bars counts the sleds that have finished each stage, like `muster watch rack`.
@@ -138,9 +138,9 @@ func (r rack) bars() []Bar {
 	}[r.step]
 	for i := range bars {
 		bar := &bars[i]
-		bar.Total, bar.Grade = len(r.members), spec.UnderWay
+		bar.Total, bar.Grade = len(r.members), spec.InProgress
 		if active > i+1 {
-			bar.Done, bar.Grade = bar.Total, spec.Well
+			bar.Done, bar.Grade = bar.Total, spec.Healthy
 		} else if active == i+1 {
 			bar.Done = max(bar.Total-len(r.missing), 0)
 		}
@@ -193,15 +193,15 @@ func (r rack) sledsSection() Section {
 		}
 	}
 	for _, b := range r.missing {
-		get(b).state = badge("pending", spec.UnderWay)
+		get(b).state = badge("pending", spec.InProgress)
 	}
 	for _, b := range r.Expunged {
-		get(b).state = badge("removed, not yet erased", spec.UnderWay)
+		get(b).state = badge("removed, not yet erased", spec.InProgress)
 	}
 	for _, p := range r.problems {
 		if p.Baseboard != (wire.Baseboard{}) {
 			s := get(p.Baseboard)
-			s.state, s.problems = badge("problem", spec.Wrong), append(s.problems, p.Problem)
+			s.state, s.problems = badge("problem", spec.Faulty), append(s.problems, p.Problem)
 		}
 	}
 	s := Section{Title: "sleds", Columns: []string{"sled", "state", "subnet", "problem"}, Empty: "The rack's status names no sleds in this step."}

@@ -13,15 +13,15 @@ func rolloutGrade(state wire.RolloutStage, done, hives int) spec.Grade {
 	switch state {
 	case wire.RolloutDone:
 		if done < hives { // the others have failed or were skipped
-			return spec.UnderWay
+			return spec.InProgress
 		}
-		return spec.Well
+		return spec.Healthy
 	// A rollout that ended without finishing needs no attention, but must not look like a success.
 	case wire.RolloutRunning, wire.RolloutPaused, wire.RolloutReturning, wire.RolloutReturned, wire.RolloutCancelled, wire.RolloutSuperseded:
-		return spec.UnderWay
+		return spec.InProgress
 	case wire.RolloutHalted:
 	}
-	return spec.Wrong
+	return spec.Faulty
 }
 
 func loadRollouts(ctx context.Context, src Source, r Route) (Page, error) {
@@ -32,7 +32,7 @@ func loadRollouts(ctx context.Context, src Source, r Route) (Page, error) {
 	s := newList(r, list.Next, "rollout", "state", "hives done")
 	for _, l := range list.Rollouts {
 		if l.Error != "" {
-			s.addRow(link(rollouts, l.Rollout), badge(stateUnreadable, spec.Wrong), nil)
+			s.addRow(link(rollouts, l.Rollout), badge(stateUnreadable, spec.Faulty), nil)
 			continue
 		}
 		grade := rolloutGrade(l.State, l.Done, l.Hives)
@@ -68,12 +68,12 @@ func rolloutProgress(title string, status wire.RolloutStatus) Section {
 	s.addFact("step", number(status.Step))
 	s.addFact("waiting for", text(status.WaitingFor))
 	for i, bar := range []Bar{
-		{"done", status.Done, status.Hives, spec.Well},
-		{"failed", status.Failed, status.Hives, spec.Wrong},
-		{"out of sync", status.Off, status.Hives, spec.Wrong},
-		{"silent", status.Silent, status.Hives, spec.Wrong},
-		{"skipped", status.LeftAlone, status.Hives, spec.UnderWay},
-		{"rolled back", status.Back, status.Hives, spec.UnderWay},
+		{"done", status.Done, status.Hives, spec.Healthy},
+		{"failed", status.Failed, status.Hives, spec.Faulty},
+		{"out of sync", status.Off, status.Hives, spec.Faulty},
+		{"silent", status.Silent, status.Hives, spec.Faulty},
+		{"skipped", status.LeftAlone, status.Hives, spec.InProgress},
+		{"rolled back", status.Back, status.Hives, spec.InProgress},
 	} {
 		if i == 0 || bar.Done > 0 {
 			s.Bars = append(s.Bars, bar)
@@ -85,7 +85,7 @@ func rolloutProgress(title string, status wire.RolloutStatus) Section {
 func problemHives(title string, problems []wire.RolloutHive) Section {
 	s := Section{Title: title, Columns: []string{"hive", "state", "problem"}}
 	for _, h := range problems {
-		grade := cmp.Or(map[string]spec.Grade{"left_alone": spec.UnderWay}[h.Why], spec.Wrong)
+		grade := cmp.Or(map[string]spec.Grade{"left_alone": spec.InProgress}[h.Why], spec.Faulty)
 		s.addRow(link(hives, h.Hive), badge(h.Why, grade), text(h.Error))
 	}
 	return s

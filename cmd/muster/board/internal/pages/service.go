@@ -12,11 +12,11 @@ import (
 func serviceState(status string, backends int) (string, spec.Grade) {
 	switch {
 	case status != wire.StatusFresh:
-		return status, spec.Wrong
+		return status, spec.Faulty
 	case backends == 0:
-		return "empty", spec.Wrong
+		return "empty", spec.Faulty
 	}
-	return status, spec.Well
+	return status, spec.Healthy
 }
 
 func loadServices(ctx context.Context, src Source, r Route) (Page, error) {
@@ -28,7 +28,7 @@ func loadServices(ctx context.Context, src Source, r Route) (Page, error) {
 	for _, l := range list.Services {
 		state, backends := badge(serviceState(l.Status, l.Backends)), number(l.Backends)
 		if l.Error != "" {
-			state = badge(stateUnreadable, spec.Wrong)
+			state = badge(stateUnreadable, spec.Faulty)
 		}
 		if l.Error != "" || l.Status == wire.StatusUnresolved {
 			backends = text("not known")
@@ -42,7 +42,7 @@ func loadService(ctx context.Context, src Source, r Route) (Page, error) {
 	var answer wire.Answer
 	err := src.Call(ctx, wire.Resolve, "lookup", nil, &answer, r.Name)
 	if hasCode(err, wire.NotResolvedYet) {
-		return Page{State: wire.StatusUnresolved, Grade: spec.Wrong, Message: wire.AsError(err).Message}, nil
+		return Page{State: wire.StatusUnresolved, Grade: spec.Faulty, Message: wire.AsError(err).Message}, nil
 	} else if err != nil {
 		return Page{}, err
 	}

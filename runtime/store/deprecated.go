@@ -1,0 +1,12 @@
+package store
+
+// This file keeps the names that programs written against a release use.
+
+// Deprecated: Use [Decision].
+type Verdict = Decision
+
+// Deprecated: Use [IdempotencyTTL].
+const MemoTTL = IdempotencyTTL
+
+// Deprecated: Use [ErrUnacknowledged].
+var ErrUnsure = ErrUnacknowledged
