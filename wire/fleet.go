@@ -135,4 +135,12 @@ type HiveFound struct {
 	Agents int               `json:"agents"` // the number of declared agents
 	Labels map[string]string `json:"labels"`
 	Error  string            `json:"error"` // why the hive needs attention, if that is known
+
+	// Since is [FleetLine.Since] for a hive that is out of sync or silent. For a hive that has only
+	// labels, it is when they were set.
+	Since time.Time `json:"since,omitzero"`
+	// LastReport is when NATS stored the hive's latest report. Every entry has this field or Since,
+	// except those from older replicas, which also omit Version.
+	LastReport time.Time `json:"last_report,omitzero"`
+	Version    string    `json:"version,omitzero"` // the [Report.Version] of that report
 }

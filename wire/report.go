@@ -40,6 +40,8 @@ type Report struct {
 
 	// Features lists the Feature constants that the hive supports.
 	Features []string `json:"features,omitempty"`
+	// Version is the version of the Muster program that wrote the report. Older hives omit it.
+	Version string `json:"version,omitzero"`
 }
 
 // Features of an agent's config that older hives do not support. A hive lists those that it

@@ -54,6 +54,7 @@ type Config struct {
 	// IP address or host name at which clients reach the agents; "" for the local address of the
 	// NATS connection
 	Address string
+	Version string // the program's version, for the hive's reports
 
 	clockOffset func() time.Duration // added to the system clock; only tests set it
 }

@@ -55,6 +55,7 @@ func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 	// Add this process's identifier and the hive-wide problems: a second hive process with the same
 	// name, or a failure to save state to disk.
 	r.Process, r.Problem = h.duplicate.self, joinProblems(h.duplicate.problem(), h.store.problem())
+	r.Version = h.Version
 	r.Features = agentconfig.Features() // the config features that this release supports
 	if h.plan.runsConfigs {
 		r.Features = append(r.Features, wire.FeatureRunner)

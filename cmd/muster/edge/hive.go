@@ -83,7 +83,7 @@ func validHost(host string) bool {
 func (f hiveFlags) openHive(name, store string, bus *runtime.Bus, log *slog.Logger, out io.Writer) (*hive.Hive, error) {
 	c := hive.Config{
 		Name: name, OnChange: f.OnChange, Check: f.Check, Store: store, Run: f.Runs, OfflineStart: f.OfflineStart,
-		Address: f.Address, Bus: bus, Log: log, Output: out,
+		Address: f.Address, Version: cli.Release(), Bus: bus, Log: log, Output: out,
 	}
 	if f.LookEvery != nil {
 		c.LookEvery = *f.LookEvery

@@ -52,7 +52,7 @@ func (d *demoFleet) startHives(ctx context.Context, n int, dir string, runComman
 	for i := range n {
 		name := "h" + strconv.Itoa(i+1)
 		err := d.start(ctx, "hive "+name, func(ctx context.Context, bus *runtime.Bus, log *slog.Logger) error {
-			h, err := hive.Open(hive.Config{Name: name, Store: filepath.Join(dir, name), Demo: true, Run: runCommands, Bus: bus, Log: log})
+			h, err := hive.Open(hive.Config{Name: name, Store: filepath.Join(dir, name), Demo: true, Run: runCommands, Version: cli.Release(), Bus: bus, Log: log})
 			if err != nil {
 				return err
 			}

@@ -25,6 +25,7 @@ type report struct {
 	agents          packed.Report                  // all reported agents, encoded in one string
 	attention       map[string]diagnosis.Attention // by agent; nil for nearly all hives
 	problem         string                         // hive-wide error; "" for none
+	version         string                         // the hive's version of Muster; "" if it reports none
 	release         diagnosis.Release              // features that the hive's software version lacks
 	readable        bool                           // false if the report cannot be decoded
 
@@ -82,7 +83,7 @@ func decodeReport(value []byte) *report {
 	}
 	return &report{
 		appliedRevision: decoded.WantedRevision, agents: packed.Report(agents), attention: attention, problem: truncate(decoded.Problem),
-		release: diagnosis.ReleaseOf(&decoded), readable: true,
+		release: diagnosis.ReleaseOf(&decoded), version: truncate(decoded.Version), readable: true,
 	}
 }
 

@@ -7,8 +7,9 @@ import (
 	"muster/wire"
 )
 
-// maxFoundSize is an upper bound on the encoded size of a [wire.HiveFound] without its labels, in bytes.
-const maxFoundSize = 200 + 6*wire.FleetErrorMax
+// maxFoundSize is an upper bound on the encoded size of a [wire.HiveFound] without its labels and
+// version, in bytes.
+const maxFoundSize = 320 + 6*wire.FleetErrorMax
 
 // Search returns one page of the hives that match q, with their state as of the NATS server's time
 // at. q.Limit must be positive. A page of more than one hive has at most maxBytes when encoded.
@@ -28,6 +29,9 @@ func (c *Census) Search(q wire.HiveSearch, maxBytes int, at time.Time) wire.Hive
 		if size += maxFoundSize; h.labels != nil {
 			size += 2 * len(h.labels.tokens)
 		}
+		if h.report != nil {
+			size += 6 * len(h.report.version)
+		}
 		if n := len(page.Hives); n == q.Limit || n > 0 && size > maxBytes {
 			page.Next = page.Hives[n-1].Hive
 		} else {
@@ -46,11 +50,24 @@ func (h *hive) found(now int64) wire.HiveFound {
 			f.Labels[key] = value
 		}
 	}
-	if h.revision != 0 {
-		result := h.evaluate(now, h.labels != nil && h.labels.unreadable)
+	if h.report != nil {
+		f.LastReport, f.Version = time.Unix(0, h.report.storedAt).UTC(), h.report.version
+	}
+	corruptLabels := h.labels != nil && h.labels.unreadable
+	switch {
+	case h.revision != 0:
+		result := h.evaluate(now, corruptLabels)
 		if f.State = result.status; f.State != wire.HiveInSync {
-			f.Error = h.fleetLine(result).Error
+			line := h.fleetLine(result)
+			f.Error, f.Since = line.Error, line.Since
 		}
+	case corruptLabels:
+		f.Error = h.fleetLine(syncStatus{corruptBucket: wire.BucketLabels}).Error
+	case h.report != nil && !h.report.readable:
+		f.Error = h.fleetLine(syncStatus{corruptBucket: wire.BucketReported}).Error
+	}
+	if h.revision == 0 && h.report == nil {
+		f.Since = time.Unix(0, h.labels.storedAt).UTC()
 	}
 	if f.Error == "" {
 		switch h.notice(now) {
