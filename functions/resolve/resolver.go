@@ -133,7 +133,7 @@ func (r *resolver) reconcile(ctx context.Context, service string, now time.Time)
 	}
 	// Sight is the state machine's input. Its Doubt is why the snapshot in Seen may be out of date.
 	next, effects := r.states[service].Reconcile(machine.Observation{
-		Snapshot: s.snapshot(), Doubt: r.staleness(s.kind(), now), Begun: r.electedAt, Now: now,
+		Seen: s.snapshot(), Doubt: r.staleness(s.kind(), now), Begun: r.electedAt, Now: now,
 		Held: r.isLeader(), Free: len(r.querySlots) < cap(r.querySlots),
 	})
 	r.states[service] = next

@@ -52,7 +52,7 @@ func (f *function) executeOrders(ctx context.Context, name string, pass *machine
 			request: f.Ask, declarations: f.Wanted, rolloutName: name, rollout: &pass.Record,
 			hive: pass.Hives[o.Hive], observedRevision: pass.Sights[o.Hive].Revision,
 		}
-		e.Request, e.At = o, e.hive.At
+		e.Order, e.At = o, e.hive.At
 		switch o.Verb {
 		case machine.Check:
 			err = e.readHistory(ctx)

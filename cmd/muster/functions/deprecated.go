@@ -10,10 +10,12 @@ import (
 )
 
 // Process holds the resources from which each function's dependencies are built.
-type Process = builtin.Process
+type Process builtin.Process
 
 // Serving builds the named functions for p, or all functions if names is empty.
-func Serving(p Process, names []string) []runtime.Function { return builtin.Serving(p, names) }
+func Serving(p Process, names []string) []runtime.Function {
+	return builtin.Serving(builtin.Process(p), names)
+}
 
 // Values returns the definitions of all functions.
 func Values() []runtime.Function { return builtin.Values() }

@@ -233,7 +233,7 @@ func TestTold_IsOver(t *testing.T) {
 		{"before its end", leased("a", 0, 2), 3, 1.9, false}, {"at its end", leased("a", 0, 2), 3, 2, true},
 		{"another revision", leased("a", 0, 2), 4, 9, false}, {"cannot be read", unreadable("b"), 9, 9, false},
 	} {
-		told := &LatestProbe{RenewalWindow: RenewalWindow{lastProbe: at(c.now), openedAt: at(-9)}}
+		told := &LatestProbe{Open: RenewalWindow{lastProbe: at(c.now), openedAt: at(-9)}}
 		if got := told.Expired(c.lease, c.revision, at(c.now)); got != c.want {
 			t.Errorf("%s: %t", c.what, got)
 		}

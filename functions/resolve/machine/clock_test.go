@@ -34,7 +34,7 @@ func TestLeaseHoldsWhateverClocksShow(t *testing.T) {
 				if err != nil || (a.Status == wire.StatusFresh) != (want == 1) {
 					t.Errorf("clock set by %d s, %v s after it was stored: %s, %v", set, after, a.Status, err)
 				}
-				if over := (&LatestProbe{RenewalWindow: RenewalWindow{lastProbe: now, openedAt: start}}).Expired(l, 3, now); over != (want == 0) {
+				if over := (&LatestProbe{Open: RenewalWindow{lastProbe: now, openedAt: start}}).Expired(l, 3, now); over != (want == 0) {
 					t.Errorf("clock set by %d s, %v s after it was stored: expired is %t", set, after, over)
 				}
 				if want == 1 && a.Backends[0].ExpiresAt.Sub(now.Round(0)).Round(time.Millisecond) != at(10).Sub(at(after)).Round(time.Millisecond) {

@@ -48,9 +48,9 @@ func NewExpirer(started time.Time, rand float64) Expirer {
 
 // LatestProbe is the latest probe that a replica has observed. A nil *Told means that there is none.
 type LatestProbe struct {
-	RenewalWindow           // the window that the probe reports
-	Revision      uint64    // revision of the probe key
-	serverTime    time.Time // server's timestamp; zero for our own probe until the watch delivers it
+	Open                 // the [RenewalWindow] that the probe reports
+	Revision   uint64    // revision of the probe key
+	serverTime time.Time // server's timestamp; zero for our own probe until the watch delivers it
 }
 
 // Observe returns the latest probe after the watch has delivered r, a revision of the probe key.
@@ -70,7 +70,7 @@ func (t *LatestProbe) window() RenewalWindow {
 	if t == nil {
 		return RenewalWindow{}
 	}
-	return t.RenewalWindow
+	return t.Open
 }
 
 // Expired reports whether lease l has expired, although its key still exists. It returns false if l
@@ -167,17 +167,17 @@ func earlier(a, b time.Time) time.Time {
 
 // Probe is a probe that is ready to be written.
 type Probe struct {
-	Value         []byte // the encoded, padded probe
-	Follows       uint64 // expected revision of the probe key
-	Unsure        bool   // Follows may be wrong: read the key first, and write only if it is absent or at Follows
-	createdAt     time.Time
-	RenewalWindow // the window that the probe reports
+	Value     []byte // the encoded, padded probe
+	Follows   uint64 // expected revision of the probe key
+	Unsure    bool   // Follows may be wrong: read the key first, and write only if it is absent or at Follows
+	createdAt time.Time
+	Open      // the [RenewalWindow] that the probe reports
 }
 
 // NextProbe builds the probe that follows last, which may be nil. now is the current time on this
 // process's clock, and serverNow is the same instant on the NATS server's clock.
 func (k Expirer) NextProbe(last *LatestProbe, now, serverNow time.Time) Probe {
-	w := Probe{Unsure: last == nil || k.revisionUnknown, createdAt: now, RenewalWindow: last.window().withLocal(k.localWindow, k.lastRejected, now)}
+	w := Probe{Unsure: last == nil || k.revisionUnknown, createdAt: now, Open: last.window().withLocal(k.localWindow, k.lastRejected, now)}
 	if last != nil {
 		w.Follows = last.Revision
 	}
@@ -187,7 +187,7 @@ func (k Expirer) NextProbe(last *LatestProbe, now, serverNow time.Time) Probe {
 
 // Stored returns w as the latest probe, after w was stored at the given revision.
 func (w Probe) Stored(revision uint64) *LatestProbe {
-	t := &LatestProbe{RenewalWindow: w.RenewalWindow, Revision: revision}
+	t := &LatestProbe{Open: w.Open, Revision: revision}
 	t.lastProbe = w.createdAt
 	return t
 }

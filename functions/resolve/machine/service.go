@@ -61,12 +61,12 @@ type Service struct {
 
 // Observation is the input of [Service.Reconcile]: a snapshot of the service and the resolver's own status.
 type Observation struct {
-	Snapshot           // the snapshot: the service's Record, published answer (Copied) and leases
-	Doubt    Staleness // Doubt.Why is not nil if the snapshot may be out of date
-	Begun    time.Time // when this replica became the resolver
-	Held     bool      // this replica is still the elected resolver
-	Free     bool      // the limit on concurrent DNS queries allows another one
-	Now      time.Time
+	Seen            // the [Snapshot]: the service's Record, published answer (Copied) and leases
+	Doubt Staleness // Doubt.Why is not nil if the snapshot may be out of date
+	Begun time.Time // when this replica became the resolver
+	Held  bool      // this replica is still the elected resolver
+	Free  bool      // the limit on concurrent DNS queries allows another one
+	Now   time.Time
 }
 
 // Effects lists the actions that the caller of [Service.Reconcile] must execute.
@@ -107,7 +107,7 @@ func (s Service) Reconcile(in Observation) (Service, Effects) {
 	if in.Doubt.Why != nil {
 		return s, Effects{}
 	}
-	a, err := Evaluate(in.Snapshot, in.Doubt, in.Now)
+	a, err := Evaluate(in.Seen, in.Doubt, in.Now)
 	if err != nil || !a.overdue.IsZero() && in.Now.Sub(a.overdue) < overdueGrace {
 		return s, Effects{}
 	}

@@ -108,7 +108,7 @@ func (w *simulation) sendQuery(s *modelService) {
 }
 
 func (w *simulation) reconcile(s *modelService) {
-	next, effects := w.states[s.name].Reconcile(Observation{Snapshot: s.seen(), Begun: w.electedAt, Held: true, Free: true, Now: w.now})
+	next, effects := w.states[s.name].Reconcile(Observation{Seen: s.seen(), Begun: w.electedAt, Held: true, Free: true, Now: w.now})
 	w.states[s.name] = next
 	if effects.Ask != nil {
 		if s.query != nil {

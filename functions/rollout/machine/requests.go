@@ -38,7 +38,7 @@ type Request struct {
 // Result is the result of an Order. An order that fails with a transient error has no Answer, and a
 // later pass repeats it.
 type Result struct {
-	Request
+	Order          // the [Request] that this is the result of
 	At      uint64 // revision up to which the hive's history has been read
 	Forth   uint64 // revision of the change, if it was written or found in the history
 	Back    uint64 // revision of the rollback, if it was written or found in the history

@@ -182,7 +182,7 @@ func (w *world) reconcile(f passFault) {
 
 // execute simulates the declare function's handling of an order.
 func (w *world) execute(o Request) Result {
-	h, a := &w.hosts[o.Hive], Result{Request: o}
+	h, a := &w.hosts[o.Hive], Result{Order: o}
 	switch o.Verb {
 	case Check:
 	case Write:
