@@ -22,6 +22,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/edge"
 	"muster/cmd/muster/internal/admin"
+	"muster/cmd/muster/internal/apply"
 	"muster/cmd/muster/internal/discover"
 	"muster/cmd/muster/internal/scaffold"
 	"muster/cmd/muster/manual"
@@ -50,7 +51,7 @@ type commands struct {
 	Status   status.Command   `cmd:"" help:"Summarize the fleet's health on one screen."`
 	Register register.Command `cmd:"" help:"Keep a program registered as a backend of a service."`
 	Call     call.Command     `cmd:"" help:"Send one request and print the reply."`
-	Apply    call.Apply       `cmd:"" help:"Apply apps and hives from a directory of YAML and JSON files."`
+	Apply    apply.Apply      `cmd:"" help:"Apply apps and hives from a directory of YAML and JSON files."`
 	Logs     call.Logs        `cmd:"" help:"Show the output of an agent."`
 	Watch    watch.Command    `cmd:"" help:"Show progress as it happens."`
 	Dead     dead             `cmd:"" help:"List, show and replay triggers that failed permanently."`

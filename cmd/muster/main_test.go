@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -76,5 +77,24 @@ func (p *process) stopWith(t *testing.T, s os.Signal) {
 		}
 	case <-time.After(waitTimeout):
 		t.Errorf("muster %s still runs after %v", p.cmd.Args[1], s)
+	}
+}
+
+// expectOutput fails the test unless the command exited with code and printed each of parts on
+// standard output or standard error.
+func expectOutput(t *testing.T, r clitest.Result, code int, parts ...string) {
+	t.Helper()
+	for _, part := range append(parts, "") {
+		if r.Code != code || !strings.Contains(r.Out+r.Err, part) {
+			t.Fatalf("got exit code %d, want %d and %q:\n%s%s", r.Code, code, part, r.Out, r.Err)
+		}
+	}
+}
+
+// runWith returns a function that runs a muster command with flags placed before the command name,
+// as a shell alias would place them. command is split at spaces; args are passed unchanged.
+func runWith(flags ...string) func(stdin, command string, args ...string) clitest.Result {
+	return func(stdin, command string, args ...string) clitest.Result {
+		return muster.RunIn(stdin, slices.Concat(flags, []string{"--timeout=30s"}, strings.Fields(command), args)...)
 	}
 }

@@ -44,40 +44,6 @@ func TestOps_Examples(t *testing.T) {
 	})
 }
 
-func TestApply_AMistakeInTheMiddleChangesNothing(t *testing.T) {
-	natstest.FakeTime(t, func(t *testing.T) {
-		url, dir := natstest.Start(t).URL(), t.TempDir()
-		muster.Serve(t, url)
-		run := func(args ...string) clitest.Result {
-			return muster.Run(append(args, "--nats", url, "--timeout=30s")...)
-		}
-		run("declare", "create", "h2", "old", "--state=destroyed")
-		clitest.Write(t, filepath.Join(dir, "a.yaml"), "hive: h1\nagents: {web: {state: up}}\n---\nhive: h3\nagents: {web: {state: up}}")
-		clitest.Write(t, filepath.Join(dir, "z", "z.json"), `{"hive":"h1","agents":{"db":{"state":"up"}}}`)
-		for agent, want := range map[string]string{
-			"web: {state: upp}": "m.yaml:3: agents.web.state", "web: {state: up": "m.yaml: line 3: a comma or the closing }", "old: {state: up}": "m.yaml:3: hive h2: AgentDestroyed",
-			"web: {state: up, config: {a: " + strings.Repeat("x", 9000) + "}}": "m.yaml:3: hive h2: TooLarge",
-		} {
-			clitest.Write(t, filepath.Join(dir, "m.yaml"), "hive: h2\nagents:\n  "+agent)
-			if r := run("apply", "-f", dir); r.Code != cli.Refused || !strings.Contains(r.Err, want) {
-				t.Errorf("want %s: %+v", want, r)
-			}
-		}
-		if r := run("declare", "view", "--hives=h1,h3"); strings.Count(r.Out, "HiveNotDeclared") != 2 {
-			t.Fatalf("something was changed: %+v", r)
-		}
-		clitest.Write(t, filepath.Join(dir, "m.yaml"), "hive: h2\ndry_run: true\nagents: {web: {state: up}}")
-		for _, want := range []string{"3 hives: 2 changed, 1 would change.\n", "3 hives: 1 would change, 2 unchanged.\n"} {
-			if r := run("apply", "-f", dir); r.Code != cli.OK || r.Err != want {
-				t.Errorf("want %s: %+v", want, r)
-			}
-		}
-		if r := run("declare", "history", "h1"); strings.Count(r.Out, `"revision"`) != 1 || strings.Count(r.Out, `"to"`) != 2 {
-			t.Errorf("two files of a hive are not one revision: %+v", r)
-		}
-	})
-}
-
 func TestComplete(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()

@@ -6,12 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"maps"
 	"path/filepath"
+	"slices"
 	"strings"
+
+	"github.com/go-json-experiment/json"
 
 	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/caller"
+	"muster/cmd/muster/internal/cmdio"
+	"muster/cmd/muster/internal/precheck"
 	"muster/cmd/muster/screen"
 	"muster/functions/join/rackfile"
 	"muster/runtime"
@@ -32,18 +38,18 @@ type bodySource struct {
 // read returns the file's contents as JSON, or nil if no file was given. An error about the
 // contents names the file and, if known, the position. A converter may send requests through client
 // to look up values that the file omits.
-func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller) ([]byte, error) {
+func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller.Client) ([]byte, error) {
 	file := *cmp.Or(s.file, new(string))
 	format := s.formats[strings.ToLower(filepath.Ext(file))]
 	switch {
-	case s.keys.BGPKey.values != nil && (format == nil || manifest.IsYAML(file)):
-		return nil, usageErrorf("--bgp-key requires -f with a rack file, whose name ends in .toml")
+	case s.keys.BGPKey.Values != nil && (format == nil || manifest.IsYAML(file)):
+		return nil, cmdio.UsageErrorf("--bgp-key requires -f with a rack file, whose name ends in .toml")
 	case s.file == nil:
 		return nil, nil
 	case file == "":
-		return nil, usageErrorf("-f is empty; check for an unset shell variable")
+		return nil, cmdio.UsageErrorf("-f is empty; check for an unset shell variable")
 	}
-	text, err := readUpTo(ctx, file, std.In, runtime.MaxText)
+	text, err := cmdio.ReadUpTo(ctx, file, std.In, runtime.MaxText)
 	if err != nil {
 		return nil, cli.Exit(cli.Usage, err)
 	}
@@ -53,7 +59,7 @@ func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller) (
 	}
 	if format != nil && len(text) <= runtime.MaxText {
 		note := func(text string) { fmt.Fprintf(std.Err, "muster: %s: %s\n", file, screen.Safe(text)) }
-		text, err = format(ctx, spec.File{Text: text, IDs: s.ids, Keys: keys, Note: note, Ask: client.request})
+		text, err = format(ctx, spec.File{Text: text, IDs: s.ids, Keys: keys, Note: note, Ask: client.Request})
 	}
 	if err == nil {
 		// runtime.Body converts the text to UTF-8, and rejects it if it is too large or not a JSON
@@ -67,15 +73,15 @@ func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller) (
 		code = requestErr.Code
 	}
 	if e, ok := err.(*wire.Error); ok { //nolint:errorlint // unwrapping would lose the wrapper's message
-		return nil, cli.Exit(code, fileError{displayFileName(file), e})
+		return nil, cli.Exit(code, fileError{cmdio.DisplayFileName(file), e})
 	}
-	return nil, cli.Exit(code, fmt.Errorf("%s: %w", displayFileName(file), err))
+	return nil, cli.Exit(code, fmt.Errorf("%s: %w", cmdio.DisplayFileName(file), err))
 }
 
 // translateRackError rewrites an error reply to use the field names of the TOML rack file, if the
 // request was built from such a file. Any other reply is returned unchanged.
 func translateRackError(file *string, request, response []byte) []byte {
-	if file == nil || !strings.EqualFold(filepath.Ext(*file), ".toml") || parseErrorReply(response) == nil {
+	if file == nil || !strings.EqualFold(filepath.Ext(*file), ".toml") || caller.ParseErrorReply(response) == nil {
 		return response
 	}
 	return rackfile.RenameFields(request, response)
@@ -91,37 +97,16 @@ type fileError struct {
 func (f fileError) Error() string { return f.file + ": " + f.err.Message }
 func (f fileError) Unwrap() error { return f.err }
 
-func displayFileName(file string) string {
-	if file == "-" {
-		return "standard input"
+// printConfigWarnings prints warnings about the "config" and "agents" fields of any request body.
+func printConfigWarnings(out io.Writer, body requestBody) {
+	if w := precheck.Lint(wire.Config(body["config"]), ""); w != nil {
+		fmt.Fprintln(out, "muster: warning:", screen.Safe(w.Text))
 	}
-	return file
-}
-
-// readUpTo reads a file, or stdin if file is "-". It reads at most limit+1 bytes, so that the
-// caller can detect an oversized file. Reading from a pipe can block forever, so readUpTo returns
-// as soon as ctx is done.
-func readUpTo(ctx context.Context, file string, stdin io.Reader, limit int64) ([]byte, error) {
-	done := make(chan struct{})
-	var text []byte
-	var err error
-	go func() {
-		defer close(done)
-		in := stdin
-		if file != "-" {
-			var f *os.File
-			if f, err = os.Open(file); err != nil {
-				return
-			}
-			defer f.Close() //nolint:errcheck // the file is only read
-			in = f
+	var agents map[string]wire.Agent
+	_ = json.Unmarshal(body["agents"], &agents) // most requests have no such field
+	for _, name := range slices.Sorted(maps.Keys(agents)) {
+		if w := precheck.Lint(agents[name].Config, ""); w != nil {
+			fmt.Fprintln(out, "muster: warning: agent", screen.Safe(name+": "+w.Text))
 		}
-		text, err = io.ReadAll(io.LimitReader(in, limit+1))
-	}()
-	select {
-	case <-done:
-		return text, err
-	case <-ctx.Done():
-		return nil, ctx.Err()
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/muster/call/form"
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/cmdio"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -88,23 +89,12 @@ func (b *structBuilder) add(t reflect.Type, tags ...string) {
 // new returns a pointer to a new zero value of the struct.
 func (b structBuilder) new() reflect.Value { return reflect.New(reflect.StructOf(b)) }
 
-// rawValues collects the unparsed value of each occurrence of a repeatable flag. values is nil if
-// the flag was not given.
-type rawValues struct{ values []string }
-
-// Decode implements [kong.MapperValue].
-func (r *rawValues) Decode(ctx *kong.DecodeContext) error {
-	token, err := ctx.Scan.PopValue("a") // for a missing value, kong's error then reads "expected a value"
-	r.values = append(r.values, token.String())
-	return err
-}
-
 // fieldFlag is the flag for one top-level field of a request body.
 type fieldFlag struct {
 	form.Member    // the field's JSON name, type and allowed values
 	flagName, help string
 	inverted       bool          // the field is true unless the flag is given; for example, --add turns off "existing"
-	value          reflect.Value // where kong stores the flag: a *bool or a rawValues
+	value          reflect.Value // where kong stores the flag: a *bool or a cmdio.Repeated
 }
 
 // reservedFlags lists the flags that every op's command has. The flag for a request field with one
@@ -160,7 +150,7 @@ func (c *opCommand) configure(function string, op spec.Op) {
 		for slices.Contains(reserved, f.flagName) || slices.ContainsFunc(c.flags, func(other fieldFlag) bool { return other.flagName == f.flagName }) {
 			f.flagName = "body-" + f.flagName
 		}
-		t := reflect.TypeFor[rawValues]()
+		t := reflect.TypeFor[cmdio.Repeated]()
 		if m.Switch() != "" { // the flag takes no argument
 			t = reflect.TypeFor[*bool]()
 		}

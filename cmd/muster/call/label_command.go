@@ -8,6 +8,9 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/caller"
+	"muster/cmd/muster/internal/cmdio"
+	"muster/cmd/muster/internal/precheck"
 	"muster/cmd/muster/screen"
 	"muster/wire"
 )
@@ -21,47 +24,47 @@ func (c *opCommand) isLabel() bool { return c.function == wire.Declare && c.op.N
 
 // checkStops warns about the apps that `muster declare label` would stop on hives, and fails if it
 // would stop a whole app. It does nothing for other ops.
-func (c *opCommand) checkStops(ctx context.Context, warnings io.Writer, client *caller, hives []string, body requestBody) error {
+func (c *opCommand) checkStops(ctx context.Context, warnings io.Writer, client *caller.Client, hives []string, body requestBody) error {
 	var request wire.Label
-	if text, err := encode(body); !c.isLabel() || err != nil || json.Unmarshal(text, &request) != nil || len(request.Labels)+len(request.Remove) == 0 {
+	if text, err := caller.Encode(body); !c.isLabel() || err != nil || json.Unmarshal(text, &request) != nil || len(request.Labels)+len(request.Remove) == 0 {
 		return nil // the op rejects a malformed body
 	}
 	stops, err := labelStops(ctx, client, hives, request)
 	if err != nil && c.label.Prune && ctx.Err() == nil {
 		fmt.Fprintln(warnings, "muster: warning: cannot tell which apps this stops:", screen.Safe(err.Error()))
 	} else if err != nil {
-		return exitWithCauses(exitCodeOf(err), nothingChanged, fmt.Errorf("check which apps the labels stop: %w", err))
+		return cmdio.ExitWithCauses(cmdio.ExitCodeOf(err), cmdio.NothingChanged, fmt.Errorf("check which apps the labels stop: %w", err))
 	}
 	var refusals []error
 	for _, s := range stops {
-		if s.whole && !c.label.Prune {
-			refusals = append(refusals, errWholeApp(s))
+		if s.Whole && !c.label.Prune {
+			refusals = append(refusals, precheck.ErrWholeApp(s))
 		}
 	}
 	if refusals != nil {
-		return exitWithCauses(cli.Refused, nothingChanged, refusals...)
+		return cmdio.ExitWithCauses(cli.Refused, cmdio.NothingChanged, refusals...)
 	}
 	for _, s := range stops {
-		fmt.Fprintf(warnings, "muster: warning: app %s: %s\n", screen.Safe(s.app), screen.Safe(s.String()))
+		fmt.Fprintf(warnings, "muster: warning: app %s: %s\n", screen.Safe(s.App), screen.Safe(s.String()))
 	}
 	return nil
 }
 
 // labelStops returns the effect of sending request to each of hives.
-func labelStops(ctx context.Context, client *caller, hives []string, request wire.Label) ([]appStop, error) {
-	apps, err := readApps(ctx, client)
+func labelStops(ctx context.Context, client *caller.Client, hives []string, request wire.Label) ([]precheck.AppStop, error) {
+	apps, err := precheck.ReadApps(ctx, client)
 	if err != nil || len(apps) == 0 {
 		return nil, err
 	}
-	changes, r := map[string]labelChange{}, relabelling{changes: map[string]map[string]labelChange{}}
+	changes, r := map[string]precheck.LabelChange{}, precheck.Relabelling{Changes: map[string]map[string]precheck.LabelChange{}}
 	for _, key := range request.Remove {
-		changes[key] = labelChange{}
+		changes[key] = precheck.LabelChange{}
 	}
 	for key, value := range request.Labels {
-		changes[key] = labelChange{To: value}
+		changes[key] = precheck.LabelChange{To: value}
 	}
 	for _, hive := range hives {
-		r.changes[hive] = changes
+		r.Changes[hive] = changes
 	}
-	return r.stops(ctx, client, apps)
+	return r.Stops(ctx, client, apps)
 }

@@ -8,6 +8,8 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/caller"
+	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/internal/progress"
 	"muster/cmd/muster/internal/ship"
 	"muster/cmd/muster/screen"
@@ -35,18 +37,18 @@ const (
 // Run prints the log. With --follow it outlasts outages, and continues where it stopped.
 func (c Logs) Run(ctx context.Context, std cli.Streams) error {
 	if c.Tail < 0 {
-		return usageErrorf("--tail must not be negative")
+		return cmdio.UsageErrorf("--tail must not be negative")
 	}
 	if err := cmp.Or(checkName(hiveID, c.Hive), checkName("agent", c.Agent)); err != nil {
 		return err
 	}
-	client, err := newCaller(c.Flags, defaultTimeout, nil)
+	client, err := caller.New(c.Flags, defaultTimeout, nil)
 	if err != nil {
 		return err
 	}
-	defer client.close()
+	defer client.Close()
 	joiner := logJoiner{fetch: func(q wire.LogQuery) (logs wire.Logs, err error) {
-		err = client.request(ctx, wire.Subject(wire.Declare, "logs", c.Hive, c.Agent), q, &logs)
+		err = client.Request(ctx, wire.Subject(wire.Declare, "logs", c.Hive, c.Agent), q, &logs)
 		return logs, err
 	}}
 	for query, failing := (wire.LogQuery{Tail: &c.Tail, Failed: c.Failed}), false; ; {
@@ -55,8 +57,8 @@ func (c Logs) Run(ctx context.Context, std cli.Streams) error {
 		case err == nil:
 			c.print(std, logs)
 			query = wire.LogQuery{After: logs.Next}
-		case query.After == "" || ctx.Err() == nil && exitCodeOf(err) != cli.Unavailable:
-			return cli.Exit(exitCodeOf(err), ship.Plain(err))
+		case query.After == "" || ctx.Err() == nil && cmdio.ExitCodeOf(err) != cli.Unavailable:
+			return cli.Exit(cmdio.ExitCodeOf(err), ship.Plain(err))
 		case !failing && ctx.Err() == nil:
 			fmt.Fprintf(std.Err, "muster: %v; retrying\n", ship.Plain(err))
 		}
@@ -88,19 +90,19 @@ type uploadCommand struct {
 
 // Run uploads the file, unless it is stored already.
 func (c *uploadCommand) Run(ctx context.Context, std cli.Streams) error {
-	client, err := newCaller(c.Flags, c.Timeout, nil)
+	client, err := caller.New(c.Flags, c.Timeout, nil)
 	if err != nil {
 		return err
 	}
-	defer client.close()
+	defer client.Close()
 	file, err := ship.Describe(ctx, c.Path)
 	if err != nil {
 		return cli.Exit(cli.Refused, err)
 	}
-	if err := client.connect(); err != nil {
+	if err := client.Connect(); err != nil {
 		return err
 	}
-	if err := ship.Upload(ctx, client.request, []ship.File{file}, progress.NewPainter(std.Err)); err != nil {
+	if err := ship.Upload(ctx, client.Request, []ship.File{file}, progress.NewPainter(std.Err)); err != nil {
 		return err
 	}
 	fmt.Fprintf(std.Out, "{\"sha256\":%q,\"size\":%d}\n", file.SHA256, file.Size)

@@ -5,15 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/go-json-experiment/json"
-
 	"muster/cmd/muster/call/form"
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/caller"
+	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/screen"
 	"muster/wire"
 )
@@ -32,34 +31,25 @@ const (
 
 // multiHiveFlags holds the flags that replace an op's hive argument with a set of hives.
 type multiHiveFlags struct {
-	Hives  rawValues `group:"Many hives:" xor:"many" placeholder:"HIVE,...|@FILE" help:"Run on each of these hives. A file lists one name per line."`
-	Select rawValues `group:"Many hives:" xor:"many" placeholder:"NAME=VALUE,..." help:"Run on each declared hive that has all of these labels."`
-	Yes    bool      `group:"Many hives:" short:"y" help:"Do not ask for confirmation."`
+	Hives  cmdio.Repeated `group:"Many hives:" xor:"many" placeholder:"HIVE,...|@FILE" help:"Run on each of these hives. A file lists one name per line."`
+	Select cmdio.Repeated `group:"Many hives:" xor:"many" placeholder:"NAME=VALUE,..." help:"Run on each declared hive that has all of these labels."`
+	Yes    bool           `group:"Many hives:" short:"y" help:"Do not ask for confirmation."`
 }
 
-func (m multiHiveFlags) isSet() bool { return m.Hives.values != nil || m.Select.values != nil }
+func (m multiHiveFlags) isSet() bool { return m.Hives.Values != nil || m.Select.Values != nil }
 
 func (c *opCommand) acceptsManyHives() bool { return len(c.op.IDs) > 0 && c.op.IDs[0] == hiveID }
-
-// decodeInto parses the flag's values into the variable that v points to. read loads @FILE values.
-func (r rawValues) decodeInto(v any, read form.Files) error {
-	text, err := form.Value(reflect.TypeOf(v), r.values, read)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(text, v)
-}
 
 // resolveHives returns the hives that the flags select, sorted and without duplicates. It fails if
 // there are none. With --select, the result also includes every hive whose stored labels or
 // declaration (desired state) the server cannot read, because such a hive might match. unreadable
 // maps each such hive to the code of the read error.
-func (m multiHiveFlags) resolveHives(ctx context.Context, client *caller, read form.Files) (hives []string, unreadable map[string]wire.Code, err error) {
+func (m multiHiveFlags) resolveHives(ctx context.Context, client *caller.Client, read form.Files) (hives []string, unreadable map[string]wire.Code, err error) {
 	unreadable = map[string]wire.Code{}
-	if m.Select.values != nil {
+	if m.Select.Values != nil {
 		hives, err = m.listByLabels(ctx, client, read, unreadable)
-	} else if err = m.Hives.decodeInto(&hives, read); err != nil {
-		err = usageErrorf("--hives: %w", err)
+	} else if err = m.Hives.DecodeInto(&hives, read); err != nil {
+		err = cmdio.UsageErrorf("--hives: %w", err)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -78,17 +68,17 @@ func (m multiHiveFlags) resolveHives(ctx context.Context, client *caller, read f
 
 // listByLabels returns the hives that match --select, from all pages of the op declare.list. It
 // adds the entries that have an error to unreadable.
-func (m multiHiveFlags) listByLabels(ctx context.Context, client *caller, read form.Files, unreadable map[string]wire.Code) (hives []string, err error) {
+func (m multiHiveFlags) listByLabels(ctx context.Context, client *caller.Client, read form.Files, unreadable map[string]wire.Code) (hives []string, err error) {
 	var labels map[string]string
-	if err := m.Select.decodeInto(&labels, read); err != nil {
-		return nil, usageErrorf("--select: %w", err)
+	if err := m.Select.DecodeInto(&labels, read); err != nil {
+		return nil, cmdio.UsageErrorf("--select: %w", err)
 	}
 	if len(labels) == 0 {
-		return nil, usageErrorf("--select needs at least one label")
+		return nil, cmdio.UsageErrorf("--select needs at least one label")
 	}
 	for after := ""; ; {
 		var page wire.Hives
-		if err := client.request(ctx, wire.Subject(wire.Declare, "list"), wire.HiveQuery{Select: labels, After: after}, &page); err != nil {
+		if err := client.Request(ctx, wire.Subject(wire.Declare, "list"), wire.HiveQuery{Select: labels, After: after}, &page); err != nil {
 			return nil, err
 		}
 		for _, h := range page.Hives {
@@ -105,17 +95,17 @@ func (m multiHiveFlags) listByLabels(ctx context.Context, client *caller, read f
 // runOnHives sends the op's request once for each selected hive and prints the replies. ids are the
 // values of the subject parameters that follow the hive. A failure for one hive does not stop the
 // other requests. The command exits with the highest exit code that any of the requests produced.
-func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *caller, ids []string, body requestBody) error {
+func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *caller.Client, ids []string, body requestBody) error {
 	// If the op has a confirm field, the user confirms once for all hives, with --yes or at the
 	// prompt, and each request gets its own hive's name in that field. A prompt needs a terminal,
 	// which std.Attended tests for.
 	needsConfirm := slices.ContainsFunc(c.flags, func(f fieldFlag) bool { return f.Name == confirmField })
 	if needsConfirm && (body[confirmField] != nil || !c.multiHive.Yes && !std.Attended()) {
-		return usageErrorf("--confirm applies to a single hive; for many hives, use --yes or confirm on a terminal")
+		return cmdio.UsageErrorf("--confirm applies to a single hive; for many hives, use --yes or confirm on a terminal")
 	}
-	hives, unreadable, err := c.multiHive.resolveHives(ctx, client, fileReader(ctx, std.In))
+	hives, unreadable, err := c.multiHive.resolveHives(ctx, client, cmdio.FileReader(ctx, std.In))
 	if err == nil {
-		err = client.connect()
+		err = client.Connect()
 	}
 	if err == nil {
 		err = c.checkStops(ctx, std.Err, client, hives, body)
@@ -123,15 +113,15 @@ func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *cal
 	// Changes: the op mutates state
 	if err == nil && c.op.Changes && !body.isDryRun() && !c.multiHive.Yes && std.Attended() {
 		action := strings.Join(append([]string{c.function, c.op.Name}, ids...), " ")
-		err = std.Confirm(ctx, fmt.Sprintf("%s on %s: %s.\nContinue?", action, screen.Count(len(hives), hiveID), abbreviateList(hives)))
+		err = std.Confirm(ctx, fmt.Sprintf("%s on %s: %s.\nContinue?", action, screen.Count(len(hives), hiveID), cmdio.AbbreviateList(hives)))
 	}
 	if err != nil {
 		return err
 	}
 	responses := make([][]byte, len(hives))
-	errs := client.forEachHive(ctx, len(hives), func(ctx context.Context, i int) (err error) {
+	errs := client.ForEachHive(ctx, len(hives), func(ctx context.Context, i int) (err error) {
 		if code := unreadable[hives[i]]; code != "" {
-			return cli.Exit(exitCodeForStatus(code.Status()), wire.Errorf(code, "skipped: the hive's labels or declaration cannot be read"))
+			return cli.Exit(caller.ExitCodeForStatus(code.Status()), wire.Errorf(code, "skipped: the hive's labels or declaration cannot be read"))
 		}
 		body := maps.Clone(body)
 		if needsConfirm {
@@ -146,11 +136,11 @@ func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *cal
 		if err == nil {
 			continue
 		}
-		e := parseErrorReply(responses[i])
+		e := caller.ParseErrorReply(responses[i])
 		if e == nil { // no error reply arrived, as after a timeout
-			e = new(client.errorBody(err))
+			e = new(client.ErrorBody(err))
 		}
-		if responses[i], err = encode(hiveError{hives[i], *e}); err != nil {
+		if responses[i], err = caller.Encode(caller.HiveError{Hive: hives[i], ErrorBody: *e}); err != nil {
 			return fmt.Errorf("encode the error of hive %s: %w", hives[i], err)
 		}
 		// A hint names the flag or input to correct. Only one is printed; max prefers any hint to
@@ -159,8 +149,8 @@ func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *cal
 	}
 	c.printReplies(std, hives, responses, body)
 	if failed != nil {
-		text := fmt.Sprintf("%d of %s failed: %s\n%s", len(failed), screen.Count(len(hives), hiveID), abbreviateList(failed), hint)
-		return cli.Exit(maxExitCode(errs), errors.New(strings.TrimSpace(text)))
+		text := fmt.Sprintf("%d of %s failed: %s\n%s", len(failed), screen.Count(len(hives), hiveID), cmdio.AbbreviateList(failed), hint)
+		return cli.Exit(cmdio.MaxExitCode(errs), errors.New(strings.TrimSpace(text)))
 	}
 	return nil
 }
@@ -169,14 +159,14 @@ func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *cal
 // if the op changes state, or else as one section per hive.
 func (c *opCommand) printReplies(std cli.Streams, hives []string, responses [][]byte, body requestBody) {
 	switch {
-	case !c.Output.useTable(std.Out):
+	case !c.Output.UseTable(std.Out):
 		for _, response := range responses {
-			printJSON(std.Out, response)
+			cmdio.PrintJSON(std.Out, response)
 		}
 	case c.op.Changes:
 		fmt.Fprint(std.Out, c.view(std.Out).Rows(hiveID, hives, responses))
 		if body.isDryRun() {
-			printWrapped(std.Out, "This was a dry run: nothing was changed.")
+			cmdio.PrintWrapped(std.Out, "This was a dry run: nothing was changed.")
 		}
 	default:
 		fmt.Fprint(std.Out, c.view(std.Out).Replies(hiveID, hives, responses))

@@ -2,7 +2,6 @@ package call
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -18,10 +17,11 @@ import (
 
 	"muster/cmd/muster/call/form"
 	"muster/cmd/muster/call/internal/document"
-	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/call/reply"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/caller"
+	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/screen"
 	"muster/runtime/payload"
 	"muster/runtime/spec"
@@ -52,10 +52,10 @@ type opCommand struct {
 
 // commonFlags holds the flags that the commands of all ops have.
 type commonFlags struct {
-	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a JSON or YAML file, or as JSON from standard input with -. Flags override its fields."`
-	Output  outputFormat  `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal and JSON in a pipe."`
-	Timeout time.Duration `default:"${timeout}" help:"Deadline for the request and its retries, at most 60s."`
-	ID      *string       `placeholder:"ID" help:"Idempotency key. A repeat with the same id within 10 minutes is not applied again. The default is a new id."`
+	File    *string            `short:"f" placeholder:"FILE" help:"Read the body from a JSON or YAML file, or as JSON from standard input with -. Flags override its fields."`
+	Output  cmdio.OutputFormat `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal and JSON in a pipe."`
+	Timeout time.Duration      `default:"${timeout}" help:"Deadline for the request and its retries, at most 60s."`
+	ID      *string            `placeholder:"ID" help:"Idempotency key. A repeat with the same id within 10 minutes is not applied again. The default is a new id."`
 }
 
 // requestBody holds the top-level fields of a request as raw JSON.
@@ -69,27 +69,27 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) (err error) {
 	if err != nil {
 		return err
 	}
-	client, err := newCaller(c.Flags, c.Timeout, c.ID)
+	client, err := caller.New(c.Flags, c.Timeout, c.ID)
 	if err != nil {
 		return err
 	}
-	defer client.close()
-	defer func() { err = client.adviseRetry(err) }()
-	client.function, client.op = c.function, &c.op
-	useTable := c.Output.useTable(std.Out)
+	defer client.Close()
+	defer func() { err = client.AdviseRetry(err) }()
+	client.Function, client.Op = c.function, &c.op
+	useTable := c.Output.UseTable(std.Out)
 	var body requestBody
 	if c.op.TakesRaw() {
 		c.raw, err = readRaw(ctx, std, c.File)
 	} else {
 		body, err = c.buildBody(ctx, std, ids, client)
 	}
-	// If the body is invalid, reportUnsent prints a JSON error reply to the given writer. Table
+	// If the body is invalid, ReportUnsent prints a JSON error reply to the given writer. Table
 	// output discards that reply.
 	switch {
 	case err != nil && useTable:
-		return client.reportUnsent(ctx, io.Discard, err)
+		return client.ReportUnsent(ctx, io.Discard, err)
 	case err != nil:
-		return client.reportUnsent(ctx, std.Out, err)
+		return client.ReportUnsent(ctx, std.Out, err)
 	case useTable:
 		printConfigWarnings(std.Err, body)
 	}
@@ -100,16 +100,16 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) (err error) {
 		return err
 	}
 	response, err := c.send(ctx, client, ids, body)
-	switch e := parseErrorReply(response); {
+	switch e := caller.ParseErrorReply(response); {
 	case response == nil: // no reply arrived; err gives the reason
 	case !useTable:
-		printJSON(std.Out, response)
+		cmdio.PrintJSON(std.Out, response)
 	case e != nil:
 		fmt.Fprint(std.Err, "muster: ", c.view(std.Err).Error(response), c.hint(e, body))
 	default:
 		fmt.Fprint(std.Out, c.view(std.Out).Reply(response))
 		if body.isDryRun() {
-			printWrapped(std.Out, "This was a dry run: nothing was changed.")
+			cmdio.PrintWrapped(std.Out, "This was a dry run: nothing was changed.")
 		}
 	}
 	return err
@@ -119,15 +119,15 @@ func (c *opCommand) Run(ctx context.Context, std cli.Streams) (err error) {
 // the reply, or nil if none arrived. For an error reply it returns both the body and an error. If
 // -f named a TOML file with a rack's config, an error reply is rewritten to use that file's field
 // names.
-func (c *opCommand) send(ctx context.Context, client *caller, ids []string, body requestBody) ([]byte, error) {
-	data, err := encode(body)
+func (c *opCommand) send(ctx context.Context, client *caller.Client, ids []string, body requestBody) ([]byte, error) {
+	data, err := caller.Encode(body)
 	if err != nil {
 		return nil, fmt.Errorf("encode the request: %w", err)
 	}
 	if c.op.TakesRaw() {
 		data = c.raw
 	}
-	response, err := client.send(ctx, wire.Subject(c.function, c.op.Name, ids...), data)
+	response, err := client.Send(ctx, wire.Subject(c.function, c.op.Name, ids...), data)
 	return translateRackError(c.File, data, response), err
 }
 
@@ -145,9 +145,9 @@ func (c *opCommand) subjectNames() (ids []string, err error) {
 	}
 	switch {
 	case len(ids) > len(expected):
-		return nil, usageErrorf("omit the hive argument when you use --hives or --select")
+		return nil, cmdio.UsageErrorf("omit the hive argument when you use --hives or --select")
 	case len(ids) < len(expected):
-		return nil, usageErrorf("expected \"<%s>\"\nSee: muster %s %s --help", strings.Join(expected[len(ids):], "> <"), c.function, c.aliases.display(c.op.Name))
+		return nil, cmdio.UsageErrorf("expected \"<%s>\"\nSee: muster %s %s --help", strings.Join(expected[len(ids):], "> <"), c.function, c.aliases.display(c.op.Name))
 	}
 	for i, id := range ids {
 		if err := checkName(expected[i], id); err != nil {
@@ -170,7 +170,7 @@ func checkName(kind, name string) error {
 }
 
 // buildBody reads the file given with -f, if any, and overrides its fields with the flags.
-func (c *opCommand) buildBody(ctx context.Context, std cli.Streams, ids []string, client *caller) (requestBody, error) {
+func (c *opCommand) buildBody(ctx context.Context, std cli.Streams, ids []string, client *caller.Client) (requestBody, error) {
 	body, err := c.readFile(ctx, std, ids, client)
 	if err != nil {
 		return nil, err
@@ -191,15 +191,15 @@ func (c *opCommand) buildBody(ctx context.Context, std cli.Streams, ids []string
 			default:
 				delete(body, f.Name)
 			}
-		case rawValues:
-			if value.values == nil || f.Blank && (!c.op.Required || !f.Required) && slices.Equal(value.values, []string{""}) {
+		case cmdio.Repeated:
+			if value.Values == nil || f.Blank && (!c.op.Required || !f.Required) && slices.Equal(value.Values, []string{""}) {
 				continue // not given, or "" for a field (f.Blank) in which that means the default, as in --after=""
 			}
-			if len(f.Choices) > 0 && len(value.values) == 1 {
-				value.values[0] = c.aliases.wireName(value.values[0])
+			if len(f.Choices) > 0 && len(value.Values) == 1 {
+				value.Values[0] = c.aliases.wireName(value.Values[0])
 			}
-			if body[f.Name], err = form.Value(document.FieldType(f.Name, f.Type), value.values, fileReader(ctx, std.In)); err != nil {
-				return nil, usageErrorf("--%s: %w", f.flagName, err)
+			if body[f.Name], err = form.Value(document.FieldType(f.Name, f.Type), value.Values, cmdio.FileReader(ctx, std.In)); err != nil {
+				return nil, cmdio.UsageErrorf("--%s: %w", f.flagName, err)
 			}
 		}
 	}
@@ -209,7 +209,7 @@ func (c *opCommand) buildBody(ctx context.Context, std cli.Streams, ids []string
 // readFile reads the file given with -f, and returns an empty body if there is none. It decodes the
 // file as strictly as the server would, because only the client can report errors with the file's
 // line numbers. Null fields are dropped.
-func (c *opCommand) readFile(ctx context.Context, std cli.Streams, ids []string, client *caller) (requestBody, error) {
+func (c *opCommand) readFile(ctx context.Context, std cli.Streams, ids []string, client *caller.Client) (requestBody, error) {
 	body := requestBody{}
 	requestType, _ := c.op.Types()
 	convertYAML := func(_ context.Context, f spec.File) (_ []byte, err error) {
@@ -241,27 +241,13 @@ func (c *opCommand) location(details map[string]any) string {
 	if field, ok := details["field"].(string); ok && c.yaml != nil {
 		return fmt.Sprintf("%s:%d", *c.File, c.line(field))
 	}
-	return displayFileName(*c.File)
+	return cmdio.DisplayFileName(*c.File)
 }
 
 // line returns the line of a field in the YAML file, which may use the field's alias instead of its
 // name.
 func (c *opCommand) line(field string) int {
 	return max(c.yaml.Line(field), c.yaml.Line(c.aliases.display(field)))
-}
-
-// fileReader returns a function that reads the file of a flag value of the form @FILE.
-func fileReader(ctx context.Context, stdin io.Reader) form.Files {
-	return func(name string) ([]byte, error) {
-		if name == "" {
-			return nil, errors.New("the file name after @ is missing; check for an unset shell variable")
-		}
-		text, err := readUpTo(ctx, name, stdin, manifest.MaxFile)
-		if err == nil && len(text) > manifest.MaxFile {
-			return nil, fmt.Errorf("%s is larger than %d bytes", name, manifest.MaxFile)
-		}
-		return text, err
-	}
 }
 
 // view returns the settings for rendering the op's replies as tables on out.

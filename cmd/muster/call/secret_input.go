@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/internal/prompt"
 	"muster/internal/textfile"
 	"muster/runtime"
@@ -23,7 +24,7 @@ import (
 func readRaw(ctx context.Context, std cli.Streams, file *string) ([]byte, error) {
 	name := *cmp.Or(file, new("-"))
 	if name == "" {
-		return nil, usageErrorf("-f is empty; check for an unset shell variable")
+		return nil, cmdio.UsageErrorf("-f is empty; check for an unset shell variable")
 	}
 	value, err := readSecret(ctx, std, "-f", name, wire.SecretMax)
 	if err != nil {
@@ -46,11 +47,11 @@ func readSecret(ctx context.Context, std cli.Streams, flag, file string, limit i
 	if (file == "-" || file == "/dev/stdin") && prompt.IsTerminal(std.In) {
 		return prompt.Secret(ctx, std, "Value", limit)
 	}
-	value, err := readUpTo(ctx, file, std.In, int64(limit))
+	value, err := cmdio.ReadUpTo(ctx, file, std.In, int64(limit))
 	if err != nil {
-		return nil, usageErrorf("%s names a file that cannot be read: %w", flag, textfile.HidePath(err))
+		return nil, cmdio.UsageErrorf("%s names a file that cannot be read: %w", flag, textfile.HidePath(err))
 	} else if len(value) > limit {
-		return nil, cli.Exit(cli.Refused, fmt.Errorf("%s has more than %d bytes, which is the limit", displayFileName(file), limit))
+		return nil, cli.Exit(cli.Refused, fmt.Errorf("%s has more than %d bytes, which is the limit", cmdio.DisplayFileName(file), limit))
 	}
 	return value, nil
 }
@@ -61,20 +62,23 @@ type bgpKeys struct {
 	BGPKey rawValues `name:"bgp-key" placeholder:"ID=@FILE" confidential:"give a key as --bgp-key ID=@FILE" help:"Read a BGP key that the rack file (-f) refers to. Repeat for each key."`
 }
 
+// rawValues is the released type of the field BGPKey.
+type rawValues struct{ cmdio.Repeated }
+
 // read returns the keys by id.
 func (k bgpKeys) read(ctx context.Context, std cli.Streams) (map[string]string, error) {
 	keys := map[string]string{}
-	for _, value := range k.BGPKey.values {
+	for _, value := range k.BGPKey.Values {
 		id, file, ok := strings.Cut(value, "=@")
 		if _, duplicate := keys[id]; !ok || duplicate {
-			return nil, usageErrorf("--bgp-key must be ID=@FILE, once for each ID")
+			return nil, cmdio.UsageErrorf("--bgp-key must be ID=@FILE, once for each ID")
 		}
 		key, err := readSecret(ctx, std, "--bgp-key", file, runtime.MaxText)
 		if err != nil {
 			return nil, err
 		}
 		if key, err = textfile.Decode(key); err != nil {
-			return nil, usageErrorf("--bgp-key: %w", err)
+			return nil, cmdio.UsageErrorf("--bgp-key: %w", err)
 		}
 		keys[id] = strings.TrimRight(string(key), "\r\n")
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/caller"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -52,7 +53,7 @@ func TestSend_RepeatsWithOneID(t *testing.T) {
 					reply := &nats.Msg{Data: []byte(c.replies[min(len(ids), len(c.replies)-1)])}
 					ids = append(ids, m.Header.Get(wire.HeaderRequestID))
 					mu.Unlock()
-					if parseErrorReply(reply.Data) != nil {
+					if caller.ParseErrorReply(reply.Data) != nil {
 						reply.Header = nats.Header{wire.HeaderErrorCode: {"503"}}
 					}
 					if len(reply.Data) > 0 {

@@ -1,4 +1,4 @@
-package call
+package apply
 
 import (
 	"cmp"
@@ -10,6 +10,8 @@ import (
 
 	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/cmdio"
+	"muster/cmd/muster/internal/precheck"
 	"muster/cmd/muster/screen"
 	"muster/internal/agentconfig"
 	"muster/wire"
@@ -22,34 +24,34 @@ import (
 func (a *application) guard(ctx context.Context, warnings io.Writer, set manifest.Set) (refusals []error, err error) {
 	r := a.relabelling()
 	var stored []wire.AppStatus
-	if r.mayStop() || len(a.editedApps()) > 0 || slices.ContainsFunc(a.apps, func(p *appPlan) bool { return p.wouldChange && serviceOf(p.To.Config) != "" }) {
-		if stored, err = readApps(ctx, a.client); err != nil {
+	if r.MayStop() || len(a.editedApps()) > 0 || slices.ContainsFunc(a.apps, func(p *appPlan) bool { return p.wouldChange && serviceOf(p.To.Config) != "" }) {
+		if stored, err = precheck.ReadApps(ctx, a.client); err != nil {
 			return nil, err
 		}
 	}
 	stored = slices.DeleteFunc(stored, func(s wire.AppStatus) bool {
 		return slices.ContainsFunc(a.apps, func(p *appPlan) bool { return p.Removed && p.App == s.App })
 	})
-	if r.mayStop() {
-		if a.stops, err = r.stops(ctx, a.client, stored); err != nil {
+	if r.MayStop() {
+		if a.stops, err = r.Stops(ctx, a.client, stored); err != nil {
 			return nil, err
 		}
 	}
 	for _, s := range a.stops {
 		for _, p := range a.plans {
-			if _, stops := slices.BinarySearch(s.hives, p.Hive); stops {
-				p.Stops = append(p.Stops, s.app)
+			if _, stops := slices.BinarySearch(s.Hives, p.Hive); stops {
+				p.Stops = append(p.Stops, s.App)
 			}
 		}
-		if a.isForeign(s.owner) {
-			refusals = append(refusals, a.errForeign(s.app, s.owner, s.String()))
-		} else if s.whole && !a.Prune {
-			refusals = append(refusals, errWholeApp(s))
+		if a.isForeign(s.Owner) {
+			refusals = append(refusals, a.errForeign(s.App, s.Owner, s.String()))
+		} else if s.Whole && !a.Prune {
+			refusals = append(refusals, precheck.ErrWholeApp(s))
 		}
 	}
 	edited := a.editedApps()
 	for _, s := range stored {
-		effect := "the hives' documents change its agent on " + abbreviateList(edited[s.App])
+		effect := "the hives' documents change its agent on " + cmdio.AbbreviateList(edited[s.App])
 		if edited[s.App] != nil && a.isForeign(s.Owner) {
 			refusals = append(refusals, a.errForeign(s.App, s.Owner, effect))
 		} else if edited[s.App] != nil {
@@ -68,15 +70,15 @@ func (a *application) guard(ctx context.Context, warnings io.Writer, set manifes
 }
 
 // relabelling returns the changes of labels and selectors that the command would make.
-func (a *application) relabelling() relabelling {
-	r := relabelling{map[string]map[string]labelChange{}, map[string]map[string]string{}}
+func (a *application) relabelling() precheck.Relabelling {
+	r := precheck.Relabelling{Changes: map[string]map[string]precheck.LabelChange{}, Selectors: map[string]map[string]string{}}
 	for _, p := range a.plans {
 		if !p.body.DryRun && p.blocked == nil {
-			r.changes[p.Hive] = p.Labels
+			r.Changes[p.Hive] = p.Labels
 		}
 	}
 	for _, p := range a.apps {
-		r.selectors[p.App] = p.To.Select
+		r.Selectors[p.App] = p.To.Select
 	}
 	return r
 }
@@ -138,7 +140,7 @@ func sharedServices(plans []*appPlan, stored []wire.AppStatus) (warnings []strin
 	for _, service := range slices.Sorted(maps.Keys(changed)) {
 		apps := slices.DeleteFunc(slices.Sorted(maps.Keys(services)), func(app string) bool { return services[app] != service })
 		if len(apps) > 1 {
-			warnings = append(warnings, fmt.Sprintf("the apps %s all register the service %s, so its clients reach any of them", abbreviateList(apps), service))
+			warnings = append(warnings, fmt.Sprintf("the apps %s all register the service %s, so its clients reach any of them", cmdio.AbbreviateList(apps), service))
 		}
 	}
 	return warnings

@@ -1,4 +1,4 @@
-package call
+package cmdio
 
 import (
 	"errors"
@@ -10,25 +10,25 @@ import (
 	"muster/cmd/muster/screen"
 )
 
-// outputFormat is the value of the -o flag: "table", "json", or "" for the default; see useTable.
-type outputFormat string
+// OutputFormat is the value of the -o flag: "table", "json", or "" for the default; see UseTable.
+type OutputFormat string
 
-func (o *outputFormat) UnmarshalText(text []byte) error {
-	if *o = outputFormat(text); *o != "table" && *o != "json" && *o != "" {
+func (o *OutputFormat) UnmarshalText(text []byte) error {
+	if *o = OutputFormat(text); *o != "table" && *o != "json" && *o != "" {
 		return errors.New("must be table or json")
 	}
 	return nil
 }
 
-// useTable reports whether to print tables instead of JSON. By default only terminals get tables.
-func (o outputFormat) useTable(out io.Writer) bool {
+// UseTable reports whether to print tables instead of JSON. By default only terminals get tables.
+func (o OutputFormat) UseTable(out io.Writer) bool {
 	return o == "table" || o == "" && cli.Terminal(out) != nil
 }
 
-// printJSON prints text, which is JSON, followed by a newline. JSON strings may contain characters
+// PrintJSON prints text, which is JSON, followed by a newline. JSON strings may contain characters
 // that a terminal would interpret, such as bidirectional controls, so on a terminal those are
 // escaped.
-func printJSON(out io.Writer, text []byte) {
+func PrintJSON(out io.Writer, text []byte) {
 	if cli.Terminal(out) == nil {
 		fmt.Fprintf(out, "%s\n", text)
 		return
@@ -44,13 +44,13 @@ func printJSON(out io.Writer, text []byte) {
 	fmt.Fprintln(out, b.String())
 }
 
-// printWrapped prints a formatted message, wrapped to the width of out.
-func printWrapped(out io.Writer, format string, args ...any) {
+// PrintWrapped prints a formatted message, wrapped to the width of out.
+func PrintWrapped(out io.Writer, format string, args ...any) {
 	fmt.Fprintln(out, strings.Join(screen.Wrap(fmt.Sprintf(format, args...), screen.Of(out).Width), "\n"))
 }
 
-// abbreviateList joins the first few names with commas, and gives the number of the remaining ones.
-func abbreviateList(names []string) string {
+// AbbreviateList joins the first few names with commas, and gives the number of the remaining ones.
+func AbbreviateList(names []string) string {
 	const maxShown = 8
 	if len(names) > maxShown {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxShown], ", "), len(names)-maxShown)

@@ -1,9 +1,8 @@
-package main
+package apply_test
 
 import (
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,25 +12,6 @@ import (
 	"muster/runtime/natstest"
 	"muster/wire"
 )
-
-// expectOutput fails the test unless the command exited with code and printed each of parts on
-// standard output or standard error.
-func expectOutput(t *testing.T, r clitest.Result, code int, parts ...string) {
-	t.Helper()
-	for _, part := range append(parts, "") {
-		if r.Code != code || !strings.Contains(r.Out+r.Err, part) {
-			t.Fatalf("got exit code %d, want %d and %q:\n%s%s", r.Code, code, part, r.Out, r.Err)
-		}
-	}
-}
-
-// runWith returns a function that runs a muster command with flags placed before the command name,
-// as a shell alias would place them. command is split at spaces; args are passed unchanged.
-func runWith(flags ...string) func(stdin, command string, args ...string) clitest.Result {
-	return func(stdin, command string, args ...string) clitest.Result {
-		return muster.RunIn(stdin, slices.Concat(flags, []string{"--timeout=30s"}, strings.Fields(command), args)...)
-	}
-}
 
 func TestApply_OrdinaryInput(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
@@ -151,5 +131,39 @@ func TestDiffs_ShowTheEndOfALongCommand(t *testing.T) {
 			}
 		}
 		expectOutput(t, f.run("", "declare history h1 -o table"), cli.OK, want, `"--last","--new"]`)
+	})
+}
+
+func TestApply_AMistakeInTheMiddleChangesNothing(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		url, dir := natstest.Start(t).URL(), t.TempDir()
+		muster.Serve(t, url)
+		run := func(args ...string) clitest.Result {
+			return muster.Run(append(args, "--nats", url, "--timeout=30s")...)
+		}
+		run("declare", "create", "h2", "old", "--state=destroyed")
+		clitest.Write(t, filepath.Join(dir, "a.yaml"), "hive: h1\nagents: {web: {state: up}}\n---\nhive: h3\nagents: {web: {state: up}}")
+		clitest.Write(t, filepath.Join(dir, "z", "z.json"), `{"hive":"h1","agents":{"db":{"state":"up"}}}`)
+		for agent, want := range map[string]string{
+			"web: {state: upp}": "m.yaml:3: agents.web.state", "web: {state: up": "m.yaml: line 3: a comma or the closing }", "old: {state: up}": "m.yaml:3: hive h2: AgentDestroyed",
+			"web: {state: up, config: {a: " + strings.Repeat("x", 9000) + "}}": "m.yaml:3: hive h2: TooLarge",
+		} {
+			clitest.Write(t, filepath.Join(dir, "m.yaml"), "hive: h2\nagents:\n  "+agent)
+			if r := run("apply", "-f", dir); r.Code != cli.Refused || !strings.Contains(r.Err, want) {
+				t.Errorf("want %s: %+v", want, r)
+			}
+		}
+		if r := run("declare", "view", "--hives=h1,h3"); strings.Count(r.Out, "HiveNotDeclared") != 2 {
+			t.Fatalf("something was changed: %+v", r)
+		}
+		clitest.Write(t, filepath.Join(dir, "m.yaml"), "hive: h2\ndry_run: true\nagents: {web: {state: up}}")
+		for _, want := range []string{"3 hives: 2 changed, 1 would change.\n", "3 hives: 1 would change, 2 unchanged.\n"} {
+			if r := run("apply", "-f", dir); r.Code != cli.OK || r.Err != want {
+				t.Errorf("want %s: %+v", want, r)
+			}
+		}
+		if r := run("declare", "history", "h1"); strings.Count(r.Out, `"revision"`) != 1 || strings.Count(r.Out, `"to"`) != 2 {
+			t.Errorf("two files of a hive are not one revision: %+v", r)
+		}
 	})
 }

@@ -1,12 +1,13 @@
-package call
+package apply
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"reflect"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/caller"
+	"muster/cmd/muster/internal/precheck"
 	"muster/internal/agentconfig"
 	"muster/wire"
 )
@@ -15,28 +16,28 @@ import (
 // stored desired state of its agents (workloads). The exported fields form the line of JSON that
 // the command prints for the hive.
 type plan struct {
-	Hive     string                      `json:"hive"`
-	Revision uint64                      `json:"revision"`         // the declaration's revision that compute read; apply sets it to the resulting one
-	Changed  bool                        `json:"changed"`          // apply has changed the declaration
-	Agents   map[string]wire.AgentChange `json:"agents"`           // only the agents that differ, by name
-	Labels   map[string]labelChange      `json:"labels,omitempty"` // only the labels that differ
-	Stops    []string                    `json:"stops,omitempty"`  // the apps that the new labels stop on this hive
+	Hive     string                          `json:"hive"`
+	Revision uint64                          `json:"revision"`         // the declaration's revision that compute read; apply sets it to the resulting one
+	Changed  bool                            `json:"changed"`          // apply has changed the declaration
+	Agents   map[string]wire.AgentChange     `json:"agents"`           // only the agents that differ, by name
+	Labels   map[string]precheck.LabelChange `json:"labels,omitempty"` // only the labels that differ
+	Stops    []string                        `json:"stops,omitempty"`  // the apps that the new labels stop on this hive
 
-	body       wire.Apply          // the declare.apply request, built from the files
-	labelsOnly bool                // the files give labels, but no agents
-	readOnly   bool                // the user lacks permission for declare.apply, even as a dry run
-	warnings   map[string]*warning // by agent name
-	blocked    error               // if not nil, the reason why the hive must be skipped
+	body       wire.Apply                   // the declare.apply request, built from the files
+	labelsOnly bool                         // the files give labels, but no agents
+	readOnly   bool                         // the user lacks permission for declare.apply, even as a dry run
+	warnings   map[string]*precheck.Warning // by agent name
+	blocked    error                        // if not nil, the reason why the hive must be skipped
 }
 
 // compute fetches the hive's declaration and sets the plan's revision, agent changes and warnings.
 // It changes nothing on the server.
-func (p *plan) compute(ctx context.Context, client *caller) error {
+func (p *plan) compute(ctx context.Context, client *caller.Client) error {
 	if p.labelsOnly {
 		return nil
 	}
 	var current wire.Declaration
-	if err := client.request(ctx, wire.Subject(wire.Declare, "view", p.Hive), nil, &current); err != nil && !hasCode(err, wire.HiveNotDeclared) {
+	if err := client.Request(ctx, wire.Subject(wire.Declare, "view", p.Hive), nil, &current); err != nil && !caller.HasCode(err, wire.HiveNotDeclared) {
 		return err
 	}
 	for name, agent := range p.body.Agents {
@@ -66,18 +67,18 @@ func (p *plan) compute(ctx context.Context, client *caller) error {
 
 // dryRun returns the agents as they would be after p.body is applied to current. For a read-only
 // user, it computes the result locally instead of sending a dry run to the server.
-func (p *plan) dryRun(ctx context.Context, client *caller, current wire.Declaration) (map[string]wire.Agent, error) {
+func (p *plan) dryRun(ctx context.Context, client *caller.Client, current wire.Declaration) (map[string]wire.Agent, error) {
 	if p.readOnly {
 		next, rejection := predict(current, p.body)
 		if rejection != nil {
-			return nil, cli.Exit(exitCodeForStatus(rejection.Code.Status()), rejection)
+			return nil, cli.Exit(caller.ExitCodeForStatus(rejection.Code.Status()), rejection)
 		}
 		return next, nil
 	}
 	var next wire.Declaration
 	request := p.body
 	request.DryRun = true
-	err := client.request(ctx, wire.Subject(wire.Declare, "apply", p.Hive), request, &next)
+	err := client.Request(ctx, wire.Subject(wire.Declare, "apply", p.Hive), request, &next)
 	return next.Agents, err
 }
 
@@ -88,7 +89,7 @@ const maxApplyAttempts = 5
 // possibly long ago. The request is then conditional on the revision that the diff was based on. If
 // the revision has changed, apply recomputes the diff. It succeeds if the new diff is empty,
 // retries if the diff is the same as before, and otherwise fails.
-func (p *plan) apply(ctx context.Context, client *caller, confirmed bool) (err error) {
+func (p *plan) apply(ctx context.Context, client *caller.Client, confirmed bool) (err error) {
 	for range maxApplyAttempts {
 		body := p.body
 		body.Reply = wire.ReplyBrief // omit the agents from the reply
@@ -96,7 +97,7 @@ func (p *plan) apply(ctx context.Context, client *caller, confirmed bool) (err e
 			body.IfRevision = &p.Revision
 		}
 		var result wire.Declaration
-		if err = client.request(ctx, wire.Subject(wire.Declare, "apply", p.Hive), body, &result); !hasCode(err, wire.RevisionMismatch) {
+		if err = client.Request(ctx, wire.Subject(wire.Declare, "apply", p.Hive), body, &result); !caller.HasCode(err, wire.RevisionMismatch) {
 			p.Revision, p.Changed = result.Revision, result.Changed
 			return err
 		}
@@ -110,10 +111,4 @@ func (p *plan) apply(ctx context.Context, client *caller, confirmed bool) (err e
 		}
 	}
 	return err
-}
-
-// hasCode reports whether err is an error reply with the given code.
-func hasCode(err error, code wire.Code) bool {
-	e, ok := errors.AsType[*wire.Error](err)
-	return ok && e.Code == code
 }

@@ -1,4 +1,6 @@
-package call
+// Package apply implements `muster apply`. Start with [Apply.Run], which reads the files (input.go),
+// plans the changes of hives (plan.go) and apps (apps.go), checks them (guards.go), and makes them.
+package apply
 
 import (
 	"cmp"
@@ -15,6 +17,9 @@ import (
 	"muster/cmd/muster/call/reply"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/caller"
+	"muster/cmd/muster/internal/cmdio"
+	"muster/cmd/muster/internal/precheck"
 	"muster/cmd/muster/internal/progress"
 	"muster/cmd/muster/internal/ship"
 	"muster/cmd/muster/screen"
@@ -24,17 +29,17 @@ import (
 // Apply is the command `muster apply`. It reads the desired state of hives (hosts) and their agents
 // (workloads), and of apps, from files. It shows how that differs from the stored state, uploads the
 // files that configs name, sends one request for each hive and app that differs, and follows the apps'
-// rollouts. apply_apps.go has the part for apps.
+// rollouts.
 type Apply struct {
-	File             rawValues     `short:"f" required:"" placeholder:"PATH" help:"A directory of YAML and JSON files, a single file, or - for standard input. Can be repeated."`
-	Diff             bool          `aliases:"dry-run" help:"Show the changes without applying them (alias: --dry-run). The reader role may use this."`
-	Yes              bool          `short:"y" help:"Do not ask for confirmation."`
-	Owner            *string       `placeholder:"NAME" help:"Mark the apps as belonging to this set of files, for --prune."`
-	Prune            bool          `help:"Remove this owner's apps that the files omit, and stop an app on the hives that its new selector does not match. Both require --owner. Also allow new labels to stop a whole app. Data stays."`
-	IgnoreOwner      bool          `help:"Take over, change or stop apps even if they have another owner than --owner."`
-	Detach           bool          `help:"Start the apps' rollouts without waiting for them."`
-	Output           outputFormat  `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal, and in a pipe a line of JSON for each hive and app that differs."`
-	Timeout          time.Duration `default:"15s" help:"Deadline for each request and its retries, at most 60s."`
+	File             cmdio.Repeated     `short:"f" required:"" placeholder:"PATH" help:"A directory of YAML and JSON files, a single file, or - for standard input. Can be repeated."`
+	Diff             bool               `aliases:"dry-run" help:"Show the changes without applying them (alias: --dry-run). The reader role may use this."`
+	Yes              bool               `short:"y" help:"Do not ask for confirmation."`
+	Owner            *string            `placeholder:"NAME" help:"Mark the apps as belonging to this set of files, for --prune."`
+	Prune            bool               `help:"Remove this owner's apps that the files omit, and stop an app on the hives that its new selector does not match. Both require --owner. Also allow new labels to stop a whole app. Data stays."`
+	IgnoreOwner      bool               `help:"Take over, change or stop apps even if they have another owner than --owner."`
+	Detach           bool               `help:"Start the apps' rollouts without waiting for them."`
+	Output           cmdio.OutputFormat `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal, and in a pipe a line of JSON for each hive and app that differs."`
+	Timeout          time.Duration      `default:"15s" help:"Deadline for each request and its retries, at most 60s."`
 	connection.Flags `group:"Connection:"`
 }
 
@@ -63,29 +68,29 @@ The command shows the changes, asks for confirmation on a terminal, uploads file
 // Run computes the changes, asks for confirmation if the command is interactive, and makes them.
 func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	if c.Owner != nil && !wire.ValidName(*c.Owner) {
-		return usageErrorf("--owner must match %s", wire.NamePattern)
+		return cmdio.UsageErrorf("--owner must match %s", wire.NamePattern)
 	}
-	client, err := newCaller(c.Flags, c.Timeout, nil)
+	client, err := caller.New(c.Flags, c.Timeout, nil)
 	if err != nil {
 		return err
 	}
-	defer client.close()
+	defer client.Close()
 	hooks := hookHives{client, map[string]bool{}}
 	set, files, err := c.readFiles(ctx, std.In, hooks)
 	if err != nil {
-		return client.reportUnsent(ctx, io.Discard, err) // Discard: print no JSON error reply
+		return client.ReportUnsent(ctx, io.Discard, err) // Discard: print no JSON error reply
 	}
 	uploads, err := checkReferences(ctx, client, set, files, hooks)
 	if err != nil {
 		return err
 	}
 	plans, err := planAll(ctx, client, set.Hives, false) // false: send dry-run requests to get the diffs
-	// client.denied is a context that is cancelled when NATS denies a request for lack of
+	// client.Denied is a context that is cancelled when NATS denies a request for lack of
 	// permission, after which the client sends nothing more. Read-only users may not send dry-run
 	// requests, so read the stored state with a new client and compute the diffs locally.
-	if c.Diff && client.denied.Err() != nil {
-		client = client.fork()
-		defer client.close()
+	if c.Diff && client.Denied.Err() != nil {
+		client = client.Fork()
+		defer client.Close()
 		plans, err = planAll(ctx, client, set.Hives, true)
 	}
 	if err != nil {
@@ -98,23 +103,23 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	a := application{Apply: c, client: client, totalHives: len(set.Hives), plans: plans, apps: apps, uploads: uploads, jsonOut: std.Out, messages: std.Err}
-	useTable := c.Output.useTable(std.Out)
+	useTable := c.Output.UseTable(std.Out)
 	if useTable { // the table replaces the lines of JSON
 		a.jsonOut, a.messages = io.Discard, std.Out
 	}
 	refusals, err := a.guard(ctx, std.Err, set)
 	if err != nil {
-		return exitWithCauses(exitCodeOf(err), nothingChanged, err)
+		return cmdio.ExitWithCauses(cmdio.ExitCodeOf(err), cmdio.NothingChanged, err)
 	} else if refusals != nil {
 		if useTable {
 			a.show(true)
 		}
-		return exitWithCauses(maxExitCode(refusals), nothingChanged, refusals...)
+		return cmdio.ExitWithCauses(cmdio.MaxExitCode(refusals), cmdio.NothingChanged, refusals...)
 	}
 	// An owner is not needed to let labels stop an app. Demanding one would make --prune also remove
 	// the apps that these files omit.
-	if c.Prune && c.Owner == nil && !slices.ContainsFunc(a.stops, func(s appStop) bool { return s.whole }) && (len(set.Apps) > 0 || !setsLabels(set.Hives)) {
-		return usageErrorf("--prune requires --owner, so that it removes only the apps of these files")
+	if c.Prune && c.Owner == nil && !slices.ContainsFunc(a.stops, func(s precheck.AppStop) bool { return s.Whole }) && (len(set.Apps) > 0 || !setsLabels(set.Hives)) {
+		return cmdio.UsageErrorf("--prune requires --owner, so that it removes only the apps of these files")
 	}
 	question := a.question()
 	a.confirmed = question != "" && !c.Yes && std.Attended() // Attended: stdin or stdout is a terminal
@@ -126,19 +131,22 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	}
 	err = a.run(ctx)
 	if !c.Diff {
-		err = client.noteUncertain(err, "a change with the request id %s may or may not have been applied; run the command again")
+		err = client.NoteUncertain(err, "a change with the request id %s may or may not have been applied; run the command again")
 	}
 	return err
 }
 
+// hiveID is the noun for a hive in messages and table headers.
+const hiveID = "hive"
+
 // application is the planned work of one `muster apply`.
 type application struct {
 	Apply
-	client     *caller
+	client     *caller.Client
 	totalHives int     // in the files, including those without changes
 	plans      []*plan // of the hives that differ
 	apps       []*appPlan
-	stops      []appStop // that the new labels cause
+	stops      []precheck.AppStop // that the new labels cause
 	uploads    []ship.File
 	confirmed  bool // the user is asked to confirm the displayed changes
 
@@ -185,8 +193,8 @@ func (a *application) show(withTables bool) {
 // stops nothing. Other apps are applied afterwards, so that their rollouts include the new hives.
 func (a *application) run(ctx context.Context) error {
 	if !a.Diff {
-		if err := ship.Upload(ctx, a.client.request, a.uploads, progress.NewPainter(a.messages)); err != nil {
-			return exitWithCauses(exitCodeOf(err), nothingChanged, err)
+		if err := ship.Upload(ctx, a.client.Request, a.uploads, progress.NewPainter(a.messages)); err != nil {
+			return cmdio.ExitWithCauses(cmdio.ExitCodeOf(err), cmdio.NothingChanged, err)
 		}
 	}
 	a.applyApps(ctx, (*appPlan).changesSelector)
@@ -195,7 +203,7 @@ func (a *application) run(ctx context.Context) error {
 		fmt.Fprintln(a.messages, "A new selector could not be applied, so no hive and no other app was changed.")
 		return a.finishApps(ctx)
 	}
-	errs := a.client.forEachHive(ctx, len(a.plans), func(ctx context.Context, i int) error {
+	errs := a.client.ForEachHive(ctx, len(a.plans), func(ctx context.Context, i int) error {
 		p := a.plans[i]
 		if p.body.DryRun || p.blocked != nil {
 			return p.blocked
@@ -217,37 +225,37 @@ func (a *application) run(ctx context.Context) error {
 	if hiveErr == nil || appErr == nil {
 		return cmp.Or(hiveErr, appErr)
 	}
-	return cli.Exit(maxExitCode([]error{hiveErr, appErr}), errors.Join(hiveErr, appErr))
+	return cli.Exit(cmdio.MaxExitCode([]error{hiveErr, appErr}), errors.Join(hiveErr, appErr))
 }
 
 // planAll returns a plan for each hive in fleet. It fails if the diff of any hive cannot be
 // computed, for example because its dry run is rejected. With readOnly, the diffs are computed
 // locally instead of by dry-run requests.
-func planAll(ctx context.Context, client *caller, fleet manifest.Fleet, readOnly bool) (plans []*plan, err error) {
-	if err := client.connect(); err != nil {
+func planAll(ctx context.Context, client *caller.Client, fleet manifest.Fleet, readOnly bool) (plans []*plan, err error) {
+	if err := client.Connect(); err != nil {
 		return nil, err
 	}
 	for _, hive := range slices.Sorted(maps.Keys(fleet)) {
 		plans = append(plans, &plan{Hive: hive, body: fleet[hive].Body, readOnly: readOnly, labelsOnly: len(fleet[hive].Body.Agents) == 0 && len(fleet[hive].Labels) > 0})
 	}
-	errs := client.forEachHive(ctx, len(plans), func(ctx context.Context, i int) error { return plans[i].compute(ctx, client) })
-	if client.denied.Err() != nil { // a permissions error is not caused by a file
-		return nil, exitWithCauses(cli.Refused, nothingChanged, context.Cause(client.denied))
+	errs := client.ForEachHive(ctx, len(plans), func(ctx context.Context, i int) error { return plans[i].compute(ctx, client) })
+	if client.Denied.Err() != nil { // a permissions error is not caused by a file
+		return nil, cmdio.ExitWithCauses(cli.Refused, cmdio.NothingChanged, context.Cause(client.Denied))
 	}
 	var rejections []error
 	for i, err := range errs {
-		if code := exitCodeOf(err); code == cli.Unavailable || code == cli.Interrupted { // not caused by a file
-			return nil, exitWithCauses(code, nothingChanged, err)
+		if code := cmdio.ExitCodeOf(err); code == cli.Unavailable || code == cli.Interrupted { // not caused by a file
+			return nil, cmdio.ExitWithCauses(code, cmdio.NothingChanged, err)
 		} else if err != nil {
 			// Place returns the position in the files that the error refers to.
-			rejections = append(rejections, fmt.Errorf("%s: hive %s: %w", fleet[plans[i].Hive].Place(client.errorBody(err).Details), plans[i].Hive, err))
+			rejections = append(rejections, fmt.Errorf("%s: hive %s: %w", fleet[plans[i].Hive].Place(client.ErrorBody(err).Details), plans[i].Hive, err))
 		}
 	}
 	if rejections != nil {
-		return nil, exitWithCauses(maxExitCode(errs), nothingChanged, rejections...)
+		return nil, cmdio.ExitWithCauses(cmdio.MaxExitCode(errs), cmdio.NothingChanged, rejections...)
 	}
 	if err := planLabels(ctx, client, fleet, plans); err != nil {
-		return nil, exitWithCauses(exitCodeOf(err), nothingChanged, err)
+		return nil, cmdio.ExitWithCauses(cmdio.ExitCodeOf(err), cmdio.NothingChanged, err)
 	}
 	return plans, nil
 }
@@ -286,28 +294,28 @@ func diffTable(s screen.Screen, plans []*plan) string {
 // printResults writes a line of JSON for each plan to jsonOut and a summary to messages. It returns
 // an error if any plan failed. errs has one entry per plan. total is the number of hives in the
 // files, including those without changes.
-func printResults(jsonOut, messages io.Writer, client *caller, total int, plans []*plan, errs []error) error {
+func printResults(jsonOut, messages io.Writer, client *caller.Client, total int, plans []*plan, errs []error) error {
 	var failures []error
 	changed, wouldChange := 0, 0
 	for i, p := range plans {
 		var line any = p
 		switch {
 		case errs[i] != nil:
-			line, failures = hiveError{p.Hive, client.errorBody(errs[i])}, append(failures, fmt.Errorf("hive %s: %w", p.Hive, errs[i]))
+			line, failures = caller.HiveError{Hive: p.Hive, ErrorBody: client.ErrorBody(errs[i])}, append(failures, fmt.Errorf("hive %s: %w", p.Hive, errs[i]))
 		case p.Changed:
 			changed++
 		case p.body.DryRun:
 			wouldChange++
 		}
-		text, err := encode(line)
+		text, err := caller.Encode(line)
 		if err != nil {
 			return fmt.Errorf("encode the result for hive %s: %w", p.Hive, err)
 		}
-		printJSON(jsonOut, text)
+		cmdio.PrintJSON(jsonOut, text)
 	}
 	printSummary(messages, hiveID, total, changed, wouldChange, len(failures))
 	if failures != nil {
-		return exitWithCauses(maxExitCode(errs), "run the command again to see the remaining changes", failures...)
+		return cmdio.ExitWithCauses(cmdio.MaxExitCode(errs), "run the command again to see the remaining changes", failures...)
 	}
 	return nil
 }
@@ -320,21 +328,5 @@ func printSummary(out io.Writer, noun string, total, changed, wouldChange, faile
 			summary = append(summary, fmt.Sprint(n, []string{" changed", " would change", " unchanged", " failed"}[i]))
 		}
 	}
-	printWrapped(out, "%s: %s.", screen.Count(total, noun), strings.Join(summary, ", "))
-}
-
-const nothingChanged = "nothing was changed"
-
-// exitWithCauses returns an error with the given exit code. Its message is headline followed by an
-// indented list of causes.
-func exitWithCauses(code int, headline string, causes ...error) error {
-	const maxShown = 50
-	lines := []string{headline + ":"}
-	for _, cause := range causes[:min(len(causes), maxShown)] {
-		lines = append(lines, screen.Safe(cause.Error()))
-	}
-	if len(causes) > maxShown {
-		lines = append(lines, fmt.Sprintf("and %d more", len(causes)-maxShown))
-	}
-	return cli.Exit(code, errors.New(strings.Join(lines, "\n  ")))
+	cmdio.PrintWrapped(out, "%s: %s.", screen.Count(total, noun), strings.Join(summary, ", "))
 }

@@ -1,4 +1,4 @@
-package call
+package apply
 
 import (
 	"cmp"
@@ -13,6 +13,9 @@ import (
 	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/call/reply"
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/caller"
+	"muster/cmd/muster/internal/cmdio"
+	"muster/cmd/muster/internal/precheck"
 	"muster/cmd/muster/internal/ship"
 	"muster/cmd/muster/screen"
 	"muster/wire"
@@ -38,35 +41,35 @@ func (p *appPlan) changesSelector() bool {
 
 // planApps returns a plan for each app in the files, and for each app that --prune removes.
 // changesLabels means that the command also changes labels, so a selector may match more than it does now.
-func (c Apply) planApps(ctx context.Context, client *caller, set manifest.Set, changesLabels bool) (plans []*appPlan, err error) {
+func (c Apply) planApps(ctx context.Context, client *caller.Client, set manifest.Set, changesLabels bool) (plans []*appPlan, err error) {
 	var rejections []error
 	prune := c.Prune && c.Owner != nil
 	for _, name := range slices.Sorted(maps.Keys(set.Apps)) {
 		app := set.Apps[name]
 		p := &appPlan{body: app.Body, relabels: changesLabels}
 		p.body.Owner, p.body.Prune = *cmp.Or(c.Owner, new("")), prune
-		err := client.request(ctx, wire.Subject(wire.App, "plan", name), p.body, &p.AppPlan)
+		err := client.Request(ctx, wire.Subject(wire.App, "plan", name), p.body, &p.AppPlan)
 		if err == nil && p.changesSelector() && p.Hives == 0 && p.Unselected > 0 && !changesLabels {
 			err = cli.Exit(cli.Refused, wire.Invalid("select", "select matches no hive, but the app runs on %d; check the labels with muster declare search", p.Unselected))
 		}
-		if e, isReply := errors.AsType[*wire.Error](err); isReply && exitCodeOf(err) != cli.Unavailable {
+		if e, isReply := errors.AsType[*wire.Error](err); isReply && cmdio.ExitCodeOf(err) != cli.Unavailable {
 			field, _ := e.Details["field"].(string)
-			rejections = append(rejections, cli.Exit(exitCodeOf(err), fmt.Errorf("%s: app %s: %s", app.Place(field), name, e.Message)))
+			rejections = append(rejections, cli.Exit(cmdio.ExitCodeOf(err), fmt.Errorf("%s: app %s: %s", app.Place(field), name, e.Message)))
 		} else if err != nil { // not caused by a file
-			return nil, exitWithCauses(exitCodeOf(err), nothingChanged, err)
+			return nil, cmdio.ExitWithCauses(cmdio.ExitCodeOf(err), cmdio.NothingChanged, err)
 		}
 		p.wouldChange, p.Changed = p.Changed, false
 		plans = append(plans, p)
 	}
 	if rejections != nil {
-		return nil, exitWithCauses(maxExitCode(rejections), nothingChanged, rejections...)
+		return nil, cmdio.ExitWithCauses(cmdio.MaxExitCode(rejections), cmdio.NothingChanged, rejections...)
 	}
 	if !prune {
 		return plans, nil
 	}
-	stored, err := listApps(ctx, client)
+	stored, err := client.ListApps(ctx)
 	if err != nil {
-		return nil, exitWithCauses(exitCodeOf(err), nothingChanged, err)
+		return nil, cmdio.ExitWithCauses(cmdio.ExitCodeOf(err), cmdio.NothingChanged, err)
 	}
 	for _, a := range stored {
 		if a.Owner == *c.Owner && set.Apps[a.App] == nil {
@@ -78,7 +81,7 @@ func (c Apply) planApps(ctx context.Context, client *caller, set manifest.Set, c
 
 // appTable renders the planned changes of apps, or with onlyStops those that stop or replace agents. It returns ""
 // if there are none.
-func appTable(s screen.Screen, plans []*appPlan, stops []appStop, onlyStops bool) string {
+func appTable(s screen.Screen, plans []*appPlan, stops []precheck.AppStop, onlyStops bool) string {
 	var rows [][]screen.Cell
 	for _, p := range plans {
 		add := func(tone screen.Tone, format string, args ...any) {
@@ -93,7 +96,7 @@ func appTable(s screen.Screen, plans []*appPlan, stops []appStop, onlyStops bool
 		}
 	}
 	for _, stop := range stops {
-		rows = append(rows, []screen.Cell{{Text: stop.app}, {Text: stop.String(), Tone: screen.Bad}})
+		rows = append(rows, []screen.Cell{{Text: stop.App}, {Text: stop.String(), Tone: screen.Bad}})
 	}
 	if rows == nil {
 		return ""
@@ -145,22 +148,22 @@ func (a *application) applyApps(ctx context.Context, include func(*appPlan) bool
 		switch {
 		case a.Diff || !p.differs() || !include(p):
 		case p.Removed:
-			p.err = a.client.request(ctx, wire.Subject(wire.App, "remove", p.App), wire.AppRemove{Owner: *a.Owner}, &p.AppChanged)
+			p.err = a.client.Request(ctx, wire.Subject(wire.App, "remove", p.App), wire.AppRemove{Owner: *a.Owner}, &p.AppChanged)
 		default:
 			if a.confirmed {
 				p.err = p.checkUnchanged(ctx, a.client)
 			}
 			if p.err == nil {
-				p.err = a.client.request(ctx, wire.Subject(wire.App, "apply", p.App), p.body, &p.AppChanged)
+				p.err = a.client.Request(ctx, wire.Subject(wire.App, "apply", p.App), p.body, &p.AppChanged)
 			}
 		}
 	}
 }
 
 // checkUnchanged fails if another user has changed the app since its plan was shown.
-func (p *appPlan) checkUnchanged(ctx context.Context, client *caller) error {
+func (p *appPlan) checkUnchanged(ctx context.Context, client *caller.Client) error {
 	var now wire.AppPlan
-	if err := client.request(ctx, wire.Subject(wire.App, "plan", p.App), p.body, &now); err != nil {
+	if err := client.Request(ctx, wire.Subject(wire.App, "plan", p.App), p.body, &now); err != nil {
 		return err
 	}
 	if now.Version != p.Version || !reflect.DeepEqual(now.From, p.From) {
@@ -180,17 +183,17 @@ func (a *application) finishApps(ctx context.Context) error {
 		var line any = p
 		switch {
 		case p.err != nil:
-			line, failures = appError{p.App, a.client.errorBody(p.err)}, append(failures, fmt.Errorf("app %s: %w", p.App, p.err))
+			line, failures = appError{p.App, a.client.ErrorBody(p.err)}, append(failures, fmt.Errorf("app %s: %w", p.App, p.err))
 		case !p.differs():
 			continue
 		default:
 			differing++
 		}
-		text, err := encode(line)
+		text, err := caller.Encode(line)
 		if err != nil {
 			return fmt.Errorf("encode the result for app %s: %w", p.App, err)
 		}
-		printJSON(a.jsonOut, text)
+		cmdio.PrintJSON(a.jsonOut, text)
 	}
 	if a.Diff {
 		printSummary(a.messages, "app", len(a.apps), 0, differing, 0)
@@ -199,7 +202,7 @@ func (a *application) finishApps(ctx context.Context) error {
 	printSummary(a.messages, "app", len(a.apps), differing, 0, len(failures))
 	for _, p := range a.apps {
 		if p.err == nil && !a.Detach && ctx.Err() == nil {
-			follower := ship.Follower{Request: a.client.request, Out: a.messages, App: p.App, Version: p.Version, Removed: p.Removed}
+			follower := ship.Follower{Request: a.client.Request, Out: a.messages, App: p.App, Version: p.Version, Removed: p.Removed}
 			if err := follower.Run(ctx); err != nil {
 				failures = append(failures, err)
 			}
@@ -208,7 +211,7 @@ func (a *application) finishApps(ctx context.Context) error {
 	if failures == nil {
 		return nil
 	}
-	return cli.Exit(maxExitCode(failures), errors.Join(failures...))
+	return cli.Exit(cmdio.MaxExitCode(failures), errors.Join(failures...))
 }
 
 // appError is the line of JSON for an app whose request failed.

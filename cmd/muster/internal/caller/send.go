@@ -1,4 +1,4 @@
-package call
+package caller
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/cmdio"
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
 	"muster/internal/resend"
@@ -27,13 +28,13 @@ const (
 	retryMax     = time.Second
 )
 
-// send sends a request and returns the body of the reply, or nil if no reply arrived. For an error
+// Send sends a request and returns the body of the reply, or nil if no reply arrived. For an error
 // reply it returns both the body and an error with the exit code.
-func (c *caller) send(ctx context.Context, subject string, body []byte) (response []byte, err error) {
+func (c *Client) Send(ctx context.Context, subject string, body []byte) (response []byte, err error) {
 	if err := checkSubject(subject); err != nil {
 		return nil, cli.Exit(cli.Refused, err)
 	}
-	if err := c.connect(); err != nil {
+	if err := c.Connect(); err != nil {
 		return nil, err
 	}
 	// The function gets c.timeout as its time limit. Wait one second longer, so that the function's
@@ -42,14 +43,14 @@ func (c *caller) send(ctx context.Context, subject string, body []byte) (respons
 	defer cancel()
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	defer context.AfterFunc(c.denied, func() { abort(context.Cause(c.denied)) })()
+	defer context.AfterFunc(c.Denied, func() { abort(context.Cause(c.Denied)) })()
 	ctx, id, repeatable := c.allowResend(ctx, subject)
 	reply, err := c.exchange(ctx, subject, id, body, repeatable)
 	switch {
 	case errors.Is(err, nats.ErrReconnectBufExceeded):
 		return nil, cli.Exit(cli.Unavailable, errors.New("the connection to NATS was lost; the request was not sent"))
 	case errors.Is(err, nats.ErrNoResponders):
-		return nil, cli.Exit(cli.Unavailable, noRespondersError(subject))
+		return nil, cli.Exit(cli.Unavailable, NoRespondersError(subject))
 	case errors.Is(err, nats.ErrMaxPayload):
 		return nil, cli.Exit(cli.Refused, fmt.Errorf("the body is %d bytes, which exceeds the NATS server's max_payload", len(body)))
 	case errors.Is(err, context.DeadlineExceeded):
@@ -59,25 +60,25 @@ func (c *caller) send(ctx context.Context, subject string, body []byte) (respons
 	default:
 		response, err = append([]byte{}, reply.Data...), replyError(reply)
 	}
-	if code := exitCodeOf(err); id != "" && (code == cli.Unavailable || code == cli.Interrupted) {
+	if code := cmdio.ExitCodeOf(err); id != "" && (code == cli.Unavailable || code == cli.Interrupted) {
 		c.uncertain.Store(true)
 	}
 	return response, err
 }
 
-// noRespondersError is the subject of a request that nothing has subscribed to.
-type noRespondersError string
+// NoRespondersError is the subject of a request that nothing has subscribed to.
+type NoRespondersError string
 
-func (e noRespondersError) Error() string {
+func (e NoRespondersError) Error() string {
 	return fmt.Sprintf("no responders for %s: check that the function is running and has this op. See: nats micro ls", string(e))
 }
 
 // allowResend marks ctx for [resend.Request] if a request to subject is safe to repeat, and returns the
 // id that the request must carry, if any. Triggers and sleds ignore ids, so their requests are sent once.
-func (c *caller) allowResend(ctx context.Context, subject string) (_ context.Context, id string, repeatable bool) {
-	function, op, _ := findOp(subject)
+func (c *Client) allowResend(ctx context.Context, subject string) (_ context.Context, id string, repeatable bool) {
+	function, op, _ := FindOp(subject)
 	if op == nil {
-		function, op = c.function, c.op
+		function, op = c.Function, c.Op
 	}
 	if op == nil { // `muster call` does not know which ops of a custom function are changes
 		function, _, _ = strings.Cut(strings.TrimPrefix(subject, "muster."), ".")
@@ -99,7 +100,7 @@ func (c *caller) allowResend(ctx context.Context, subject string) (_ context.Con
 
 // exchange returns the reply to a request. Until c.timeout ends, it waits for a lost connection and
 // retries a repeatable request that was answered with an outage.
-func (c *caller) exchange(ctx context.Context, subject, id string, body []byte, repeatable bool) (*nats.Msg, error) {
+func (c *Client) exchange(ctx context.Context, subject, id string, body []byte, repeatable bool) (*nats.Msg, error) {
 	var outage *nats.Msg // the latest such reply, which explains more than a timeout of the retry
 	deadline := time.Now().Add(c.timeout)
 	for attempt, left := 0, c.timeout; ; attempt++ {
@@ -135,7 +136,7 @@ func (c *caller) exchange(ctx context.Context, subject, id string, body []byte, 
 
 // codeOf returns the code of an error reply, or "".
 func codeOf(reply *nats.Msg) wire.Code {
-	if e := parseErrorReply(reply.Data); e != nil {
+	if e := ParseErrorReply(reply.Data); e != nil {
 		return e.Code
 	}
 	return ""
@@ -146,21 +147,21 @@ func isOutage(reply *nats.Msg) bool {
 	if reply.Header.Get(wire.HeaderErrorCode) == "" {
 		return false
 	}
-	e := parseErrorReply(reply.Data)
+	e := ParseErrorReply(reply.Data)
 	if e == nil || e.Details["reason"] == wire.PermissionDenied || e.Details["reason"] == wire.ServerTooOld {
 		return false
 	}
 	return e.Code == wire.Unavailable || e.Code == wire.Busy || e.Code == wire.Contended
 }
 
-// adviseRetry is [caller.noteUncertain] for a command that has the flag --id.
-func (c *caller) adviseRetry(err error) error {
-	return c.noteUncertain(err, "the change may or may not have been applied; to retry it safely, repeat the command with --id %s")
+// AdviseRetry is [Client.NoteUncertain] for a command that has the flag --id.
+func (c *Client) AdviseRetry(err error) error {
+	return c.NoteUncertain(err, "the change may or may not have been applied; to retry it safely, repeat the command with --id %s")
 }
 
-// noteUncertain adds a line to err, the error of a command, if the outcome of a change is unknown. format
+// NoteUncertain adds a line to err, the error of a command, if the outcome of a change is unknown. format
 // has a verb for the request id.
-func (c *caller) noteUncertain(err error, format string) error {
+func (c *Client) NoteUncertain(err error, format string) error {
 	if err == nil || !c.uncertain.Load() {
 		return err
 	}
@@ -168,5 +169,5 @@ func (c *caller) noteUncertain(err error, format string) error {
 	if e, ok := errors.AsType[*cli.Ended](err); ok && e.Err == nil { // the error reply has been printed
 		return cli.Exit(e.Code, note)
 	}
-	return cli.Exit(exitCodeOf(err), errors.Join(err, note))
+	return cli.Exit(cmdio.ExitCodeOf(err), errors.Join(err, note))
 }

@@ -1,4 +1,4 @@
-package call
+package apply
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 
 	"muster/cmd/muster/call/manifest"
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/caller"
+	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/internal/ship"
 	"muster/internal/agentconfig"
 	"muster/wire"
@@ -30,14 +32,14 @@ type input struct {
 // hookHives finds out which hives do not fetch files and secrets. Their hooks may give those fields of a
 // config another meaning, so apply must not reject them.
 type hookHives struct {
-	client *caller
+	client *caller.Client
 	known  map[string]bool
 }
 
 // has returns false for "", and for a hive whose features are unknown.
 func (h hookHives) has(ctx context.Context, hive string) bool {
 	if _, known := h.known[hive]; !known && hive != "" {
-		status, hasReported, err := hiveStatus(ctx, h.client, hive)
+		status, hasReported, err := h.client.HiveStatus(ctx, hive)
 		h.known[hive] = err == nil && hasReported && !slices.Contains(status.Features, wire.FeatureRunner)
 	}
 	return h.known[hive]
@@ -58,32 +60,32 @@ func (c Apply) readFiles(ctx context.Context, stdin io.Reader, hooks hookHives) 
 	}
 	files, fileErrs := resolveFiles(ctx, set, hooks)
 	if errs = append(errs, fileErrs...); errs != nil {
-		return set, nil, exitWithCauses(cli.Refused, nothingChanged, errs...)
+		return set, nil, cmdio.ExitWithCauses(cli.Refused, cmdio.NothingChanged, errs...)
 	}
 	if len(set.Hives)+len(set.Apps) == 0 {
-		return set, nil, usageErrorf("no documents found in %s; in a directory, only .yaml, .yml and .json files are read", strings.Join(c.File.values, ", "))
+		return set, nil, cmdio.UsageErrorf("no documents found in %s; in a directory, only .yaml, .yml and .json files are read", strings.Join(c.File.Values, ", "))
 	}
 	return set, files, nil
 }
 
 func (c Apply) readInputs(ctx context.Context, stdin io.Reader) (inputs []input, err error) {
-	for _, path := range c.File.values {
+	for _, path := range c.File.Values {
 		files := []string{path}
 		if path == "" {
-			return nil, usageErrorf("-f is empty; check for an unset shell variable")
+			return nil, cmdio.UsageErrorf("-f is empty; check for an unset shell variable")
 		} else if path != "-" {
 			if files, err = manifest.Find(path); err != nil {
-				return nil, exitWithCauses(cli.Usage, nothingChanged, err)
+				return nil, cmdio.ExitWithCauses(cli.Usage, cmdio.NothingChanged, err)
 			}
 		}
 		for _, file := range files {
 			// A file that is named twice would define its apps twice.
-			if slices.ContainsFunc(inputs, func(in input) bool { return len(c.File.values) > 1 && in.file == file }) {
+			if slices.ContainsFunc(inputs, func(in input) bool { return len(c.File.Values) > 1 && in.file == file }) {
 				continue
 			}
-			text, err := readUpTo(ctx, file, stdin, manifest.MaxFile)
+			text, err := cmdio.ReadUpTo(ctx, file, stdin, manifest.MaxFile)
 			if err != nil {
-				return nil, exitWithCauses(cli.Usage, nothingChanged, err)
+				return nil, cmdio.ExitWithCauses(cli.Usage, cmdio.NothingChanged, err)
 			}
 			inputs = append(inputs, input{file, text, file == path})
 		}
@@ -94,7 +96,7 @@ func (c Apply) readInputs(ctx context.Context, stdin io.Reader) (inputs []input,
 func parseInputs(inputs []input) (set manifest.Set, errs []error) {
 	set = manifest.NewSet()
 	for _, in := range inputs {
-		errs = append(errs, set.Add(displayFileName(in.file), in.text)...)
+		errs = append(errs, set.Add(cmdio.DisplayFileName(in.file), in.text)...)
 	}
 	return set, errs
 }
@@ -157,7 +159,7 @@ func resolveFiles(ctx context.Context, set manifest.Set, hooks hookHives) (files
 
 // checkReferences fails if a config names a secret or a digest that is not stored. It returns those of
 // the local files that must be uploaded.
-func checkReferences(ctx context.Context, client *caller, set manifest.Set, files map[string]ship.File, hooks hookHives) (uploads []ship.File, err error) {
+func checkReferences(ctx context.Context, client *caller.Client, set manifest.Set, files map[string]ship.File, hooks hookHives) (uploads []ship.File, err error) {
 	type use struct{ hive, place string }
 	secrets, digests := map[string][]use{}, map[string][]use{}
 	for _, c := range set.Configs() {
@@ -177,8 +179,8 @@ func checkReferences(ctx context.Context, client *caller, set manifest.Set, file
 	}
 	for names := range slices.Chunk(slices.Sorted(maps.Keys(secrets)), wire.PageMax) {
 		var page wire.Secrets
-		if err := client.request(ctx, wire.Subject(wire.Secret, "list"), wire.SecretQuery{Names: names}, &page); err != nil {
-			return nil, exitWithCauses(exitCodeOf(err), nothingChanged, err)
+		if err := client.Request(ctx, wire.Subject(wire.Secret, "list"), wire.SecretQuery{Names: names}, &page); err != nil {
+			return nil, cmdio.ExitWithCauses(cmdio.ExitCodeOf(err), cmdio.NothingChanged, err)
 		}
 		for _, name := range names {
 			if !slices.ContainsFunc(page.Secrets, func(s wire.SecretLine) bool { return s.Secret == name }) {
@@ -188,8 +190,8 @@ func checkReferences(ctx context.Context, client *caller, set manifest.Set, file
 	}
 	for _, digest := range slices.Sorted(maps.Keys(digests)) {
 		var stored wire.FileStatus
-		if err := client.request(ctx, wire.Subject(wire.File, "status", digest), nil, &stored); err != nil && !hasCode(err, wire.FileNotFound) {
-			return nil, exitWithCauses(exitCodeOf(err), nothingChanged, err)
+		if err := client.Request(ctx, wire.Subject(wire.File, "status", digest), nil, &stored); err != nil && !caller.HasCode(err, wire.FileNotFound) {
+			return nil, cmdio.ExitWithCauses(cmdio.ExitCodeOf(err), cmdio.NothingChanged, err)
 		}
 		// Beginning the upload of a stored, unused file keeps it from being collected.
 		if file, isLocal := files[digest]; isLocal && (!stored.Complete || !stored.UnusedSince.IsZero()) {
@@ -199,7 +201,7 @@ func checkReferences(ctx context.Context, client *caller, set manifest.Set, file
 		}
 	}
 	if missing != nil {
-		return nil, exitWithCauses(cli.Refused, nothingChanged, missing...)
+		return nil, cmdio.ExitWithCauses(cli.Refused, cmdio.NothingChanged, missing...)
 	}
 	return uploads, nil
 }
