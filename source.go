@@ -9,7 +9,52 @@ import (
 	"muster/internal/source"
 )
 
-//go:embed go.mod go.sum LICENSE client fn internal runtime wire
+// files holds the packages fn, fn/fntest and client, and all that they import from Muster. A pattern
+// cannot exclude *_test.go, so these match the names that do not end in "st.go", and list the others.
+// TestEmbeddedSources reports what to add or remove.
+//
+//go:embed go.mod go.sum LICENSE
+//go:embed client/*[^t].go client/*[^s]t.go
+//go:embed fn/*[^t].go
+//go:embed fn/fntest/fntest.go
+//go:embed fn/internal/core/*[^t].go
+//go:embed fn/internal/host/*[^t].go fn/internal/host/*[^s]t.go fn/internal/host/host.go
+//go:embed internal/ctxtime/*[^t].go
+//go:embed internal/custom/*[^t].go
+//go:embed internal/dial/*[^t].go
+//go:embed internal/gctune/*[^t].go
+//go:embed internal/health/*[^t].go internal/health/*[^s]t.go
+//go:embed internal/network/*[^t].go
+//go:embed internal/parallel/*[^t].go
+//go:embed internal/release/*[^t].go
+//go:embed internal/resend/*[^t].go
+//go:embed internal/reserve/*[^t].go
+//go:embed internal/scan/*[^t].go
+//go:embed internal/textfile/*[^t].go
+//go:embed internal/written/*[^t].go
+//go:embed runtime/*[^t].go runtime/*[^s]t.go
+//go:embed runtime/ask/*[^t].go
+//go:embed runtime/backoff/*[^t].go
+//go:embed runtime/holder/*[^t].go
+//go:embed runtime/index/*[^t].go
+//go:embed runtime/internal/events/*[^t].go
+//go:embed runtime/internal/reader/*[^t].go
+//go:embed runtime/internal/syncx/*[^t].go
+//go:embed runtime/kv/*[^t].go runtime/kv/*[^s]t.go
+//go:embed runtime/leader/*[^t].go
+//go:embed runtime/lease/*[^t].go
+//go:embed runtime/link/*[^t].go runtime/link/*[^s]t.go
+//go:embed runtime/payload/*[^t].go runtime/payload/*[^s]t.go
+//go:embed runtime/pulse/*[^t].go
+//go:embed runtime/queue/*[^t].go
+//go:embed runtime/server/*[^t].go
+//go:embed runtime/spec/*[^t].go runtime/spec/*[^s]t.go
+//go:embed runtime/store/*[^t].go runtime/store/*[^s]t.go
+//go:embed runtime/store/internal/pacer/*[^t].go
+//go:embed runtime/sweep/*[^t].go
+//go:embed runtime/trigger/*[^t].go runtime/trigger/*[^s]t.go runtime/trigger/request.go
+//go:embed runtime/watch/*[^t].go runtime/watch/*[^s]t.go runtime/watch/last.go
+//go:embed wire/*[^t].go wire/*[^s]t.go
 var files embed.FS
 
 func init() { source.Files = files }

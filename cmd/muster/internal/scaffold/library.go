@@ -1,19 +1,11 @@
 package scaffold
 
 import (
-	"go/parser"
-	"go/token"
 	"io/fs"
-	"path"
-	"slices"
-	"strconv"
 	"strings"
 )
 
-// libraryPackages are the packages that a function imports.
-var libraryPackages = []string{"fn", "fn/fntest", "client"}
-
-// libraryModules are the modules that libraryPackages need. TestLibraryModules compares the list
+// libraryModules are the modules that the embedded packages need. TestLibraryModules compares the list
 // with the output of the go command.
 var libraryModules = strings.Fields(`
 	github.com/bahlo/generic-list-go github.com/beorn7/perks github.com/buger/jsonparser
@@ -27,38 +19,15 @@ var libraryModules = strings.Fields(`
 	github.com/synadia-io/orbit.go/natsext go.yaml.in/yaml/v4 golang.org/x/crypto golang.org/x/net
 	golang.org/x/sync golang.org/x/sys google.golang.org/protobuf`)
 
-// librarySources returns the module files and the sources of libraryPackages and of everything that
-// they import from Muster, without tests.
+// librarySources returns the contents of all files in muster, by path.
 func librarySources(muster fs.FS) (map[string][]byte, error) {
 	files := map[string][]byte{}
-	names, dirs := []string{"go.mod", "go.sum", "LICENSE"}, slices.Clone(libraryPackages)
-	for next := 0; next < len(dirs) || len(names) > 0; {
-		if len(names) == 0 {
-			names, _ = fs.Glob(muster, path.Join(dirs[next], "*.go")) // the pattern is valid
-			names, next = slices.DeleteFunc(names, func(name string) bool { return strings.HasSuffix(name, "_test.go") }), next+1
-			continue
+	return files, fs.WalkDir(muster, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() {
+			files[name], err = fs.ReadFile(muster, name)
 		}
-		name := names[0]
-		names = names[1:]
-		content, err := fs.ReadFile(muster, name)
-		if err != nil {
-			return nil, err
-		}
-		if files[name] = content; path.Ext(name) != ".go" {
-			continue
-		}
-		file, err := parser.ParseFile(token.NewFileSet(), name, content, parser.ImportsOnly)
-		if err != nil {
-			return nil, err
-		}
-		for _, spec := range file.Imports {
-			imported, _ := strconv.Unquote(spec.Path.Value) // the parser has checked it
-			if dir, isOwn := strings.CutPrefix(imported, "muster/"); isOwn && !slices.Contains(dirs, dir) {
-				dirs = append(dirs, dir)
-			}
-		}
-	}
-	return files, nil
+		return err
+	})
 }
 
 // libraryRequirements returns the go directive of Muster's go.mod, and its lines for libraryModules.

@@ -2,6 +2,7 @@ package scaffold
 
 import (
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,13 +11,44 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"muster/cmd/muster/cli"
+	"muster/internal/source"
 )
 
 // The commands of docs/functions.md, which the acceptance tests run, build and test a new module.
 
+// libraryPackages are the packages that a function imports.
+var libraryPackages = []string{"fn", "fn/fntest", "client"}
+
+// The binary embeds what a function needs in order to build on any system, and no tests.
+func TestEmbeddedSources(t *testing.T) {
+	embedded, err := librarySources(source.Files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	needed := []string{"go.mod", "go.sum", "LICENSE"}
+	for _, name := range listLibrary(t, `{{range .GoFiles}}{{$.ImportPath}}/{{.}} {{end}}{{range .IgnoredGoFiles}}{{$.ImportPath}}/{{.}} {{end}}`) {
+		if name, isOwn := strings.CutPrefix(name, "muster/"); isOwn && !strings.HasSuffix(name, "_test.go") {
+			needed = append(needed, name)
+		}
+	}
+	slices.Sort(needed)
+	if diff := cmp.Diff(slices.Sorted(maps.Keys(embedded)), needed); diff != "" {
+		t.Errorf("change the patterns in source.go (-remove +add):\n%s", diff)
+	}
+}
+
 func TestLibraryModules(t *testing.T) {
-	args := []string{"list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}"}
+	if needed := listLibrary(t, "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}"); !slices.Equal(needed, libraryModules) {
+		t.Errorf("set libraryModules to %s", needed)
+	}
+}
+
+// listLibrary returns the distinct words that `go list` prints for libraryPackages and their imports.
+func listLibrary(t *testing.T, format string) []string {
+	args := []string{"list", "-deps", "-f", format}
 	for _, p := range libraryPackages {
 		args = append(args, "muster/"+p)
 	}
@@ -30,9 +62,8 @@ func TestLibraryModules(t *testing.T) {
 		}
 		needed = append(needed, strings.Fields(string(out))...)
 	}
-	if slices.Sort(needed); !slices.Equal(slices.Compact(slices.Clone(needed)), libraryModules) {
-		t.Errorf("set libraryModules to %s", slices.Compact(needed))
-	}
+	slices.Sort(needed)
+	return slices.Compact(needed)
 }
 
 func TestMusterFlagSetsTheReplacement(t *testing.T) {
