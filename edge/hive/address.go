@@ -4,8 +4,6 @@ import (
 	"net"
 	"net/netip"
 	"strings"
-
-	"muster/wire"
 )
 
 // This file determines the address of the hive (this host's daemon): the host name or IP address at
@@ -45,21 +43,20 @@ func (h *Hive) setAddress(host string) {
 		h.runner.SetAddress(host)
 	}
 	for name := range h.leases {
-		h.plan.leaseUpdates = append(h.plan.leaseUpdates, h.plan.agents[name])
+		h.plan.RefreshLease(name)
 	}
-	for _, a := range h.plan.sorted {
-		h.restartIfMoved(a)
+	for _, name := range h.plan.Agents() {
+		h.restartIfMoved(name)
 	}
 }
 
 // restartIfMoved schedules a restart of an agent that may be listening on an earlier address of the
 // hive. A paused agent is restarted when it is resumed, and one with a change in progress is examined
 // again when that has finished.
-func (h *Hive) restartIfMoved(a *agent) {
-	if h.runner != nil && a.running && a.change == nil && a.state != wire.Paused && h.runner.AddressChanged(a.name, a.config) {
-		h.Log.Info("the agent needs a restart because the hive's address has changed", "agent", a.name, "address", h.address)
-		a.appliedConfig = "" // the process matches no config
-		h.plan.updateBackend(a)
+func (h *Hive) restartIfMoved(name string) {
+	if config, ok := h.plan.Restartable(name); ok && h.runner != nil && h.runner.AddressChanged(name, config) {
+		h.Log.Info("the agent needs a restart because the hive's address has changed", "agent", name, "address", h.address)
+		h.plan.ProcessOutdated(name)
 	}
 }
 

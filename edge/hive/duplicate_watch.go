@@ -6,12 +6,13 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/edge/hive/internal/plan"
 	"muster/runtime"
 	"muster/wire"
 )
 
-// This file feeds the duplicateDetector, which detects a second process that runs under the name of
-// this hive (the daemon that manages one host), with the status reports stored under that name.
+// This file feeds the plan with the reports stored under this hive's name, so that it can detect a
+// second process with that name.
 
 // watchForDuplicate watches the key of the hive's own report for the next wire.ReportStale (30 s).
 // It is called whenever the hive finds that something else has written that key. A permanent watch
@@ -27,23 +28,14 @@ func (h *Hive) watchForDuplicate(ctx context.Context) {
 	h.tasks.Go(func() {
 		defer timer.Stop()
 		h.Bus.Follow(ctx, wire.BucketReported, h.Name, func(s runtime.Observation) {
-			var r reportOrigin
+			var r plan.ReportOrigin
 			if json.Unmarshal(s.Revision.Value, &r) == nil {
-				h.post(ctx, func() { h.checkForDuplicate(r, s.Revision.Time) })
+				h.post(ctx, func() {
+					if problem := h.plan.ObserveReport(r, s.Revision.Time, h.now()); problem != "" {
+						h.Log.Error("duplicate hive: another process reports under this name", "problem", problem)
+					}
+				})
 			}
 		})
 	})
-}
-
-// checkForDuplicate handles a report that was stored under this hive's key. If another running
-// process wrote it, checkForDuplicate schedules a report that names the problem, and logs an error
-// the first time.
-func (h *Hive) checkForDuplicate(r reportOrigin, storedAt time.Time) {
-	firstDetection := h.duplicate.problem() == ""
-	if !h.duplicate.observe(r, storedAt, h.now()) {
-		return
-	}
-	if h.plan.scheduleReport(h.now()); firstDetection {
-		h.Log.Error("duplicate hive: another process reports under this name", "problem", h.duplicate.problem())
-	}
 }

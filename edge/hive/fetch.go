@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"muster/edge/hive/internal/plan"
 	"muster/edge/hive/runner"
 	"muster/internal/agentconfig"
 	"muster/runtime"
@@ -17,26 +18,25 @@ import (
 // runFetches starts and cancels downloads as the plan directs, and returns when to call it again (zero
 // for never).
 func (h *Hive) runFetches(ctx context.Context, now time.Time) time.Time {
-	start, cancel, next := h.plan.dueFetches(now)
-	for _, a := range cancel {
-		h.cancelFetch[a.name]()
+	start, cancel, next := h.plan.DueFetches(now)
+	for _, name := range cancel {
+		h.cancelFetch[name]()
 	}
-	for _, a := range start {
-		config, running, hasRun := a.fetching, a.spec, a.incidents.HasRun
+	for _, f := range start {
 		fetchCtx, stop := context.WithCancel(ctx)
-		h.cancelFetch[a.name] = stop
+		h.cancelFetch[f.Agent] = stop
 		h.tasks.Go(func() {
 			defer stop()
-			if hasRun {
-				h.runner.ExpectDir(a.name)
+			if f.HasRun {
+				h.runner.ExpectDir(f.Agent)
 			}
-			problem := textOf(h.stage(fetchCtx, a.name, config, running))
+			problem := plan.ErrorText(h.stage(fetchCtx, f.Agent, f.Config, f.Accepted))
 			if problem != "" && fetchCtx.Err() == nil {
-				h.Log.Warn("cannot prepare the agent's new config; will retry", "agent", a.name, "cause", problem)
+				h.Log.Warn("cannot prepare the agent's new config; will retry", "agent", f.Agent, "cause", problem)
 			}
 			h.post(ctx, func() {
-				delete(h.cancelFetch, a.name)
-				h.plan.finishFetch(a, problem, h.now())
+				delete(h.cancelFetch, f.Agent)
+				h.plan.FinishFetch(f.Agent, problem, h.now())
 			})
 		})
 	}
@@ -45,7 +45,7 @@ func (h *Hive) runFetches(ctx context.Context, now time.Time) time.Time {
 
 // stage fetches the files and secrets of a valid config, and looks up its program.
 func (h *Hive) stage(ctx context.Context, name, config string, running agentconfig.Spec) error {
-	spec, _ := parseConfig(config)
+	spec, _ := plan.ParseConfig(config)
 	if spec.HasAssets() {
 		if err := h.runner.Assets(name).Stage(ctx, spec, running, h.source); err != nil {
 			return err
@@ -59,27 +59,26 @@ func (h *Hive) findProgram(ctx context.Context, name, config string, running age
 	if h.runner.WouldKeep(name, config) {
 		return nil
 	}
-	spec, _ := parseConfig(config)
+	spec, _ := plan.ParseConfig(config)
 	if err := h.runner.FindProgram(ctx, name, spec, running); err != nil {
 		return fmt.Errorf("cannot start: %w", err)
 	}
 	return nil
 }
 
-// bring makes a change with the runner. An accepted config may lack files, because it was accepted
-// while the agent was stopped or because they were deleted or damaged. bring fetches them first, unless
-// mayFetch is false because the download of a newer config is in progress. running means that the agent
-// has a process, and hasRun that it has had one on this hive.
-func (h *Hive) bring(ctx context.Context, order runner.Request, mayFetch, running, hasRun bool) error {
-	spec, _ := parseConfig(order.Config)
-	cache := h.runner.Assets(order.Agent)
-	starts := h.Config.Run && order.State == wire.Up && spec.Command != nil
-	if starts && hasRun {
-		h.runner.ExpectDir(order.Agent)
+// applyWithRunner makes a change with the runner. An accepted config may lack files, because it was
+// accepted while the agent was stopped or because they were deleted or damaged. They are fetched
+// first, unless the download of a newer config is in progress.
+func (h *Hive) applyWithRunner(ctx context.Context, c plan.Change) error {
+	spec, _ := plan.ParseConfig(c.Config)
+	cache := h.runner.Assets(c.Agent)
+	starts := h.Config.Run && c.State == wire.Up && spec.Command != nil
+	if starts && c.HasRun {
+		h.runner.ExpectDir(c.Agent)
 	}
 	switch {
-	case !mayFetch || !starts:
-	case !order.Unwell && h.runner.WouldKeep(order.Agent, order.Config):
+	case !c.MayFetch || !starts:
+	case !c.Unhealthy && h.runner.WouldKeep(c.Agent, c.Config):
 		// The next start may have no network. The agent's health checks wait for this, so be brief.
 		verifyCtx, cancel := context.WithTimeout(ctx, time.Second)
 		cache.VerifySecrets(verifyCtx, spec, h.source)
@@ -92,12 +91,12 @@ func (h *Hive) bring(ctx context.Context, order runner.Request, mayFetch, runnin
 		}
 	}
 	// The config may have been accepted while the agent was paused, or the program may have vanished since.
-	if starts && running {
-		if err := h.findProgram(ctx, order.Agent, order.Config, spec); err != nil {
+	if starts && c.Running {
+		if err := h.findProgram(ctx, c.Agent, c.Config, spec); err != nil {
 			return err
 		}
 	}
-	return h.runner.Apply(ctx, order)
+	return h.runner.Apply(ctx, runner.Request{Agent: c.Agent, State: c.State, Config: c.Config, Revision: c.DataRevision, Unwell: c.Unhealthy})
 }
 
 // serveLogs answers requests for agents' logs until ctx is done.

@@ -9,9 +9,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/edge/hive/internal/plan"
 	"muster/internal/ctxtime"
 	"muster/runtime/link"
-	"muster/runtime/store"
 	"muster/runtime/watch"
 	"muster/wire"
 )
@@ -26,32 +26,6 @@ import (
 // historyTimeout limits one attempt to read an old revision of the declaration.
 const historyTimeout = 5 * time.Second
 
-// pastRevision is an entry in the history of the hive's declaration.
-type pastRevision struct {
-	revision     uint64
-	record       []byte // the encoded declaration
-	newerEntries uint64 // number of entries that follow it
-}
-
-// confirms reports whether an agent's "replaces" value was written by a create request in this
-// bucket. r is the first entry at or after revision replaces. A create request sets "replaces" to
-// the revision that it overwrites, so r must be exactly that revision and contain the predecessor.
-func (r pastRevision) confirms(agent string, replaces uint64) bool {
-	if r.revision != replaces {
-		return false
-	}
-	agents, err := parseDeclaration(r.record)
-	predecessor, found := agents[agent]
-	// An agent with the same replaces value is the agent itself, not its predecessor.
-	return err == nil && found && predecessor.replaces != replaces
-}
-
-// mayHaveEvicted reports whether the revision replaces may have been dropped from a full history. The
-// value can then be neither confirmed nor refuted.
-func (r pastRevision) mayHaveEvicted(replaces uint64) bool {
-	return r.revision != replaces && r.newerEntries+1 >= store.KeptRevisions
-}
-
 // keptInDoubt is the notice for an agent whose "replaces" value cannot be checked.
 const keptInDoubt = "its data was kept, but may be that of an earlier agent of this name, because the declaration's history is too short to tell; " +
 	"check the data, and only if it is unwanted, destroy the agent and create it again"
@@ -63,7 +37,7 @@ func (h *Hive) verifyReplacements(ctx context.Context) {
 	if h.verifying {
 		return
 	}
-	replaces := h.plan.nextUnverified()
+	replaces := h.plan.NextUnverified()
 	if replaces == 0 {
 		return
 	}
@@ -72,28 +46,28 @@ func (h *Hive) verifyReplacements(ctx context.Context) {
 		past, err := h.readHistory(ctx, replaces)
 		if err != nil && ctx.Err() == nil {
 			h.Log.Warn("cannot read the declaration's history; recreated agents wait until it is readable", "revision", replaces, "cause", err)
-			ctxtime.Sleep(ctx, minRetryDelay)
+			ctxtime.Sleep(ctx, plan.MinRetryDelay)
 		}
 		h.post(ctx, func() { // runs on the event loop
 			if h.verifying = false; err != nil {
 				return
 			}
-			for _, name := range h.plan.verify(replaces, past) {
-				if past.mayHaveEvicted(replaces) {
+			for _, name := range h.plan.Verify(replaces, past) {
+				if past.MayHaveEvicted(replaces) {
 					h.Log.Warn(keptInDoubt, "agent", name, "replaces", replaces)
-					h.plan.recordNotice(name, keptInDoubt, h.now())
+					h.plan.RecordNotice(name, keptInDoubt, h.now())
 				} else {
 					h.Log.Warn(`ignoring "replaces": it was not written by a create in this bucket`, "agent", name, "replaces", replaces)
 				}
 			}
-			h.plan.scheduleReport(h.now())
+			h.plan.ScheduleReport(h.now())
 		})
 	})
 }
 
 // readHistory returns the first revision of the hive's declaration at or after from. It needs the
 // same permissions as watching the declaration.
-func (h *Hive) readHistory(ctx context.Context, from uint64) (past pastRevision, err error) {
+func (h *Hive) readHistory(ctx context.Context, from uint64) (past plan.PastRevision, err error) {
 	l, err := link.Over(h.Bus.Conn()) // wraps the NATS connection
 	if err != nil {
 		return past, err
@@ -107,7 +81,7 @@ func (h *Hive) readHistory(ctx context.Context, from uint64) (past pastRevision,
 		Kind: "watch", Stream: wire.BucketStream(wire.BucketWanted), Filter: wire.KeySubject(wire.BucketWanted, h.Name),
 		Policy: jetstream.DeliverByStartSequencePolicy, From: from, Silence: historyTimeout,
 		Take: func(m *nats.Msg, meta *nats.MsgMetadata) error {
-			past = pastRevision{meta.Sequence.Stream, m.Data, meta.NumPending}
+			past = plan.PastRevision{Revision: meta.Sequence.Stream, Record: m.Data, NewerEntries: meta.NumPending}
 			return errFound
 		},
 	}

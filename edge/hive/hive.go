@@ -10,11 +10,8 @@
 // a health check, the status report includes the result, and the hive reapplies the desired state
 // when the check keeps failing.
 //
-// Start with [Open] and [Hive.Run]. All decisions are made by the type plan, which performs no I/O:
-// plan.go reconciles agents, healthcheck.go schedules and evaluates checks, status.go builds
-// reports, admission.go validates configs, staging.go schedules the download of files and secrets,
-// backend.go registers and drains agents, and predecessor.go decides when to destroy the data of an earlier agent of the same name. loop.go
-// executes those decisions, either with the operator's shell commands or with package runner.
+// Start with [Open] and [Hive.Run]. Package plan makes all decisions, without I/O. The event loop in
+// loop.go executes them, either with the operator's hooks or with package runner.
 package hive
 
 import (
@@ -30,11 +27,20 @@ import (
 	"time"
 
 	"muster/edge/hive/internal/assets"
+	"muster/edge/hive/internal/plan"
 	"muster/edge/hive/runner"
 	"muster/runtime"
 	"muster/runtime/lease"
 	"muster/runtime/spec"
 	"muster/wire"
+)
+
+// CheckInterval is the default interval between health checks of an agent (--check-every).
+const CheckInterval = 5 * time.Second
+
+var (
+	errNoExecutor = errors.New("this hive does not run commands: start it with --run or --on-change")
+	errDemoOnly   = errors.New("this demo hive does not run commands: use muster up --run, or muster hive with --run or --on-change")
 )
 
 // Config configures a hive.
@@ -92,12 +98,11 @@ func (c Config) now() time.Time {
 // Hive is an opened hive. Its fields are accessed only by the goroutine that calls [Hive.Run].
 type Hive struct {
 	Config
-	plan      *plan
-	store     *localStore       // nil without Config.Store
-	runner    *runner.Runner    // nil unless the hive runs agents as its own processes
-	found     []runner.Adopted  // agents left by an earlier hive process
-	duplicate duplicateDetector // detects another process that runs under this hive's name
-	reports   reportState
+	plan    *plan.Plan
+	store   *localStore      // nil without Config.Store
+	runner  *runner.Runner   // nil unless the hive runs agents as its own processes
+	found   []runner.Adopted // agents left by an earlier hive process
+	reports reportState
 
 	address        string // Config.Address, or else the address learned from NATS or cached in the store
 	addressLearned bool   // address was taken from this process's NATS connection
@@ -117,13 +122,16 @@ type Hive struct {
 // finds the agents that an earlier hive process left running.
 func Open(c Config) (*Hive, error) {
 	h := &Hive{
-		Config: c, plan: newPlan(), reports: reportState{lastOutcome: storedInFull}, events: make(chan func(), 64), checkResults: make(chan checkResult, maxConcurrentChecks),
+		Config: c, reports: reportState{lastOutcome: storedInFull}, events: make(chan func(), 64), checkResults: make(chan checkResult, plan.MaxConcurrentChecks),
 		cancelChange: map[string]context.CancelFunc{}, cancelCheck: map[string]context.CancelFunc{}, leases: map[string]*lease.Keeper{},
 		cancelFetch: map[string]context.CancelFunc{}, downloader: assets.NewDownloader(c.Bus),
 	}
 	h.source = assets.NewSource(c.Name, c.Bus.Ask, h.downloader)
 	host, _ := os.Hostname()
-	h.duplicate = duplicateDetector{self: fmt.Sprintf("%s/%d/%.6s", host, os.Getpid(), rand.Text()), startedAt: c.now()}
+	opts := plan.Options{
+		Hive: c.Name, Process: fmt.Sprintf("%s/%d/%.6s", host, os.Getpid(), rand.Text()), StartedAt: c.now(),
+		RunsConfigs: c.Run, HasCheckCommand: c.Check != "", CheckInterval: cmp.Or(c.LookEvery, CheckInterval),
+	}
 	var err error
 	if c.Store != "" || c.Run || c.Demo || c.OfflineStart {
 		if h.store, err = openStore(c.Store, c.Name, c.Log); err != nil {
@@ -136,20 +144,18 @@ func Open(c Config) (*Hive, error) {
 			return nil, errors.Join(err, h.Close())
 		}
 	}
-	h.plan.hasRunner, h.plan.hasCheckCommand, h.plan.interval = h.runner != nil, c.Check != "", cmp.Or(c.LookEvery, CheckInterval)
-	h.plan.runsConfigs, h.plan.verifiesHistory = c.Run, true
-	// cannotRun is the error to report for an agent whose config has a command that nothing would
-	// run.
+	opts.HasRunner = h.runner != nil
 	switch {
 	case c.Run || c.OnChange != "":
 	case c.Demo:
-		h.plan.cannotRun = errDemoOnly
+		opts.CannotRun = errDemoOnly
 	default:
-		h.plan.cannotRun = errNoExecutor
+		opts.CannotRun = errNoExecutor
 	}
-	if h.store != nil {
-		h.plan.restore(h.store.savedState)
-		h.address = h.store.Address
+	h.plan = plan.New(opts)
+	if s := h.store; s != nil {
+		h.plan.Restore(plan.Saved{Revision: s.Revision, Record: s.Record, StartedOffline: s.StartedOffline, Agents: s.Agents})
+		h.address = s.Address
 	}
 	h.setAddress(cmp.Or(c.Address, h.address))
 	return h, nil

@@ -30,6 +30,18 @@ import (
 // runs. Tests of commands that hang or get signals need real time.
 const limit = 30 * time.Second
 
+var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+
+// declared builds a declaration from a list such as "a:up b:paused".
+func declared(agents string) []byte {
+	var fields []string
+	for _, a := range strings.Fields(agents) {
+		name, state, _ := strings.Cut(a, ":")
+		fields = append(fields, fmt.Sprintf(`%q:{"state":%q}`, name, state))
+	}
+	return []byte(`{"agents":{` + strings.Join(fields, ",") + `}}`)
+}
+
 // host is a running hive, with a directory in which its commands record their calls.
 type host struct {
 	t     *testing.T
@@ -153,8 +165,8 @@ func (b buckets) declare(hive string, record []byte) (revision uint64) {
 	return revision
 }
 
-// report returns the declaration revision of the last report, its agents in the form "a:up
-// b:unknown(exit status 1)", and the report's own revision.
+// report returns the declaration revision of the last report, its agents as in describeAgents, and
+// the report's own revision.
 func (b buckets) report() (seen uint64, agents string, revision uint64) {
 	e, err := b.reported.Get(context.Background(), "h1")
 	if err != nil {
@@ -167,6 +179,11 @@ func (b buckets) report() (seen uint64, agents string, revision uint64) {
 	if since := time.Since(r.ReportedAt); since < -time.Minute || since > time.Minute || r.ReportedAt.Location() != time.UTC {
 		b.t.Errorf("reported at %v", r.ReportedAt)
 	}
+	return r.WantedRevision, describeAgents(r), e.Revision()
+}
+
+// describeAgents lists the agents of a report in the form "a:up b:unknown(exit status 1)".
+func describeAgents(r wire.Report) string {
 	var out []string
 	for name, a := range r.Agents {
 		s := name + ":" + string(a.State)
@@ -176,7 +193,7 @@ func (b buckets) report() (seen uint64, agents string, revision uint64) {
 		out = append(out, s)
 	}
 	slices.Sort(out)
-	return r.WantedRevision, strings.Join(out, " "), e.Revision()
+	return strings.Join(out, " ")
 }
 
 // waitForReport waits for a report with this declaration revision and these agents.
@@ -361,15 +378,4 @@ func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
-}
-
-func TestHive_WithoutACommandReportsWhatIsDeclared(t *testing.T) {
-	p := newPlan()
-	mustDeclare(t, p, 1, "a:up b:destroyed")
-	for _, a := range p.startChanges(start) {
-		p.finishChange(a, Config{Name: "h1"}.runOnChange(context.Background(), a, ""), start)
-	}
-	if got := reports(p); got != "a:up b:destroyed" {
-		t.Errorf("reports %s", got)
-	}
 }

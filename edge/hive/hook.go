@@ -9,8 +9,8 @@ import (
 	"math"
 	"os"
 	"strconv"
-	"strings"
 
+	"muster/edge/hive/internal/plan"
 	"muster/edge/hook"
 )
 
@@ -25,32 +25,24 @@ func owner(hive, line string) string { return hook.Owner("hive", hive, line) }
 
 // runHook runs a command for a change and returns its error text, or "" on success. The command's
 // output goes to out.
-func runHook(ctx context.Context, out io.Writer, line, hive string, a action, config string, env ...string) string {
+func runHook(ctx context.Context, out io.Writer, line, hive string, a plan.Action, config string, env ...string) string {
 	c := commandFor(line, hive, a, config, env...)
 	c.Out = out
-	return textOf(hook.Run(ctx, c))
+	return plan.ErrorText(hook.Run(ctx, c))
 }
 
 // commandFor builds the command for an action. The command receives MUSTER_HIVE, MUSTER_AGENT and
 // MUSTER_STATE in addition to env, and the agent's config on standard input ({} if it has none).
-func commandFor(line, hive string, a action, config string, env ...string) hook.Command {
+func commandFor(line, hive string, a plan.Action, config string, env ...string) hook.Command {
 	return hook.Command{
 		Line:  line,
-		Env:   append(env, "MUSTER_HIVE="+hive, "MUSTER_AGENT="+a.agent, "MUSTER_STATE="+string(a.state)),
+		Env:   append(env, "MUSTER_HIVE="+hive, "MUSTER_AGENT="+a.Agent, "MUSTER_STATE="+string(a.State)),
 		Stdin: []byte(cmp.Or(config, "{}")), Owner: owner(hive, line),
 	}
 }
 
-// textOf returns the text of an error as valid UTF-8, as JSON requires, or "" for nil.
-func textOf(err error) string {
-	if err == nil {
-		return ""
-	}
-	return strings.ToValidUTF8(err.Error(), "")
-}
-
 // runOnChange runs the --on-change command, if there is one, and returns its error text.
-func (c Config) runOnChange(ctx context.Context, a action, config string, env ...string) string {
+func (c Config) runOnChange(ctx context.Context, a plan.Action, config string, env ...string) string {
 	if c.OnChange == "" {
 		return ""
 	}
@@ -65,18 +57,18 @@ func (c Config) runOnChange(ctx context.Context, a action, config string, env ..
 const revisionVar = "MUSTER_REVISION"
 
 // hookEnv returns the variables that a hook gets in addition to those set by commandFor.
-func (h *Hive) hookEnv(a *agent) []string {
-	return []string{revisionVar + "=" + strconv.FormatUint(a.dataRevision, 10), "MUSTER_ADDRESS=" + h.address}
+func (h *Hive) hookEnv(dataRevision uint64) []string {
+	return []string{revisionVar + "=" + strconv.FormatUint(dataRevision, 10), "MUSTER_ADDRESS=" + h.address}
 }
 
 // runCheck runs the --check command. It returns nil if the check passed, a [hook.CheckFailure] if it failed,
 // and any other error, as after a timeout, if it was inconclusive.
 func runCheck(ctx context.Context, c hook.Command) error {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	ctx, cancel := context.WithTimeout(ctx, plan.CheckTimeout)
 	defer cancel()
 	err := hook.Check(ctx, c)
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("timed out after %v", checkTimeout)
+		return fmt.Errorf("timed out after %v", plan.CheckTimeout)
 	}
 	return err
 }
@@ -104,7 +96,7 @@ func (h *Hive) stopOrphans(ctx context.Context) {
 		}
 		// Run the termination as a change of the agent, so that no other change starts until it
 		// ends.
-		h.runChange(ctx, h.plan.inheritChange(agent, oldestRevision, h.now()), func(context.Context) string {
+		h.runChange(ctx, h.plan.InheritChange(agent, oldestRevision, h.now()), func(context.Context) string {
 			for _, o := range commands {
 				o.Stop()
 			}

@@ -15,6 +15,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"muster/edge/hive/internal/plan"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -24,7 +25,7 @@ func TestHook_TellsTheCommandWhatToDo(t *testing.T) {
 	t.Setenv("FROM_OUTSIDE", "kept")
 	t.Setenv("OUT", out)
 	t.Setenv("MUSTER_STATE", "of somebody else")
-	problem := runHook(context.Background(), io.Discard, `echo "$MUSTER_HIVE $MUSTER_AGENT $MUSTER_STATE $FROM_OUTSIDE" > "$OUT"`, "h1", action{"atlas", wire.Paused}, "")
+	problem := runHook(context.Background(), io.Discard, `echo "$MUSTER_HIVE $MUSTER_AGENT $MUSTER_STATE $FROM_OUTSIDE" > "$OUT"`, "h1", plan.Action{Agent: "atlas", State: wire.Paused}, "")
 	got, err := os.ReadFile(out)
 	if problem != "" || err != nil || string(got) != "h1 atlas paused kept\n" {
 		t.Errorf("problem %q, the command saw %q, %v", problem, got, err)
@@ -34,7 +35,7 @@ func TestHook_TellsTheCommandWhatToDo(t *testing.T) {
 func TestHook_GivesTheConfigToRead(t *testing.T) {
 	for config, want := range map[string]string{"": "{}", `{"port":8080}`: `{"port":8080}`} {
 		var out bytes.Buffer
-		if problem := runHook(context.Background(), &out, "cat", "h1", action{"a", wire.Up}, config); problem != "" || out.String() != want+"\n" {
+		if problem := runHook(context.Background(), &out, "cat", "h1", plan.Action{Agent: "a", State: wire.Up}, config); problem != "" || out.String() != want+"\n" {
 			t.Errorf("config %q: problem %q, the command read %q", config, problem, out.String())
 		}
 	}
@@ -55,7 +56,7 @@ func TestHook_SaysWhatWentWrong(t *testing.T) {
 		"a long story before it":          {"i=0; while [ $i -lt 300 ]; do echo a line of some length >&2; i=$((i+1)); done; echo end >&2; exit 1", "exit status 1: end"},
 		"bytes that are no text":          {"printf 'a\\377b' >&2; exit 1", "exit status 1: ab"},
 	} {
-		if got := runHook(context.Background(), io.Discard, c.command, "h1", action{"a", wire.Up}, ""); got != c.want {
+		if got := runHook(context.Background(), io.Discard, c.command, "h1", plan.Action{Agent: "a", State: wire.Up}, ""); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
@@ -65,7 +66,7 @@ func TestHook_SaysWhatWentWrong(t *testing.T) {
 func TestHook_CutsBetweenCharacters(t *testing.T) {
 	for shift := range 3 {
 		command := "printf '" + strings.Repeat("x", shift) + strings.Repeat("€", 100) + "' >&2; exit 1"
-		got := runHook(context.Background(), io.Discard, command, "h1", action{"a", wire.Up}, "")
+		got := runHook(context.Background(), io.Discard, command, "h1", plan.Action{Agent: "a", State: wire.Up}, "")
 		if !utf8.ValidString(got) || len(got) > len("exit status 1: ")+200 || !strings.HasSuffix(got, "€") {
 			t.Errorf("shift %d: %q", shift, got)
 		}
@@ -73,7 +74,7 @@ func TestHook_CutsBetweenCharacters(t *testing.T) {
 }
 
 func TestHook_NameThatNoEnvironmentHoldsIsAProblemAndNoPanic(t *testing.T) {
-	if got := runHook(context.Background(), io.Discard, "true", "h1", action{"a\x00b", wire.Up}, ""); got == "" {
+	if got := runHook(context.Background(), io.Discard, "true", "h1", plan.Action{Agent: "a\x00b", State: wire.Up}, ""); got == "" {
 		t.Error("no problem")
 	}
 }
@@ -88,7 +89,7 @@ func TestHook_StopsWithTheHive(t *testing.T) {
 	defer cancel()
 	ended := make(chan string, 1)
 	go func() {
-		ended <- runHook(ctx, io.Discard, line, "h1", action{"a", wire.Up}, "", "PIDS="+file)
+		ended <- runHook(ctx, io.Discard, line, "h1", plan.Action{Agent: "a", State: wire.Up}, "", "PIDS="+file)
 	}()
 	var pids []string
 	natstest.Eventually(t, limit, "the command runs", func() bool {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"muster/edge/hive/internal/plan"
 	"muster/edge/hive/runner"
 	"muster/runtime"
 	"muster/runtime/lease"
@@ -19,6 +20,11 @@ import (
 // processes; if h.runner is nil, the operator's shell commands (hooks) make them. h.store, which may
 // be nil, caches the declaration and the plan's state on disk. An agent that provides a service is
 // registered in service discovery with a lease, which expires unless the hive renews it.
+
+// offlineAfter is how long a hive (the daemon of a managed host) with --offline-start waits for its
+// live declaration before it uses the copy cached on disk. The declaration is the desired state of
+// the hive's agents (workloads), and is stored in NATS.
+const offlineAfter = 3 * time.Second
 
 // checkResult is the result of one health check: nil if it passed.
 type checkResult struct {
@@ -53,7 +59,7 @@ func (h *Hive) Run(ctx context.Context) {
 		if replan || !changeAt.IsZero() && !now.Before(changeAt) {
 			changeAt = h.reconcile(ctx, now)
 		}
-		if next := earliest(changeAt, earliest(h.runChecks(ctx, now), h.sendReportIfDue(ctx, now))); !next.IsZero() {
+		if next := plan.Earliest(changeAt, plan.Earliest(h.runChecks(ctx, now), h.sendReportIfDue(ctx, now))); !next.IsZero() {
 			wakeup.Reset(next.Sub(h.now()))
 		}
 		replan = true
@@ -68,7 +74,7 @@ func (h *Hive) Run(ctx context.Context) {
 			h.handleExit(name)
 		case result := <-h.checkResults:
 			delete(h.cancelCheck, result.agent)
-			if replan = h.plan.finishCheck(result.agent, result.err, h.now()); replan {
+			if replan = h.plan.FinishCheck(result.agent, result.err, h.now()); replan {
 				h.Log.Warn("agent failed its health check", "agent", result.agent, "cause", result.err)
 			}
 		case <-offline:
@@ -96,14 +102,14 @@ func (h *Hive) post(ctx context.Context, event func()) {
 // agents are left for the next hive process to renew. All other leases are ended.
 func (h *Hive) shutdown() {
 	for name, renewer := range h.leases {
-		if h.plan.agents[name].wantRegistered && !h.Demo { // a demo hive stops its agents when it exits
+		if h.plan.WantsLease(name) && !h.Demo { // a demo hive stops its agents when it exits
 			renewer.Leave() // stops renewing without deregistering
 		} else {
 			h.tasks.Go(func() { _ = renewer.End() }) // on failure the lease expires
 		}
 	}
 	h.tasks.Wait()
-	if h.collectNotices(); h.store != nil && (h.plan.saveNow || h.plan.saveSoon) {
+	if h.collectNotices(); h.store != nil && h.plan.Unsaved() {
 		h.save()
 	}
 }
@@ -114,49 +120,44 @@ func (h *Hive) shutdown() {
 func (h *Hive) watchBuckets(ctx context.Context) {
 	last, permitted := h.readLastReport(ctx)
 	h.post(ctx, func() {
-		h.plan.loadLastReport(last)
-		h.plan.expectData(last)
+		h.plan.LoadLastReport(last)
 		h.reports.readable = permitted
 		// Delay the first report briefly, so that the declaration can arrive first. A report
 		// written without the declaration would say less than the previous process's report, which
 		// it overwrites.
-		h.reports.nextAt = h.now().Add(maxReportDelay / 4)
+		h.reports.nextAt = h.now().Add(plan.MaxReportDelay / 4)
 	})
 	h.Bus.Follow(ctx, wire.BucketWanted, h.Name, func(s runtime.Observation) {
 		local := h.localAddress()
 		h.post(ctx, func() {
 			h.learnAddress(local)
-			before := h.plan.revision
 			if h.applyUpdate(h.plan, s) {
-				h.store.setDeclaration(h.plan.revision, []byte(h.plan.lastRecord), h.now())
+				revision, record := h.plan.Declaration()
+				h.store.setDeclaration(revision, []byte(record), h.now())
 			}
-			if h.plan.revision != before {
-				h.plan.changedAt = h.now()
-			}
-			h.plan.scheduleReport(h.now())
+			h.plan.ScheduleReport(h.now())
 		})
 	})
 }
 
 // applyUpdate passes an update from the watch on the declaration to the plan. It reports whether
 // the plan accepted a declaration or its removal.
-func (c Config) applyUpdate(p *plan, update runtime.Observation) bool {
+func (c Config) applyUpdate(p *plan.Plan, update runtime.Observation) bool {
 	switch {
 	case update.Blind != nil: // the watch is disconnected
 		c.Log.Warn("cannot read the declaration; leaving agents unchanged", "cause", update.Blind)
-	case update.Revision.Removal() && !p.isOldRemoval(update.Revision.Revision): // removed through Muster's API
+	case update.Revision.Removal() && p.RemoveDeclaration(update.Revision.Revision, c.now()): // removed through Muster's API
 		c.Log.Info("the declaration was removed; agents keep running but will not be restarted")
-		p.removeDeclaration()
 		return true
 	case update.Revision.Absent(): // never declared, deleted by hand, or declared after a restored backup
 		c.Log.Info("this hive has no declaration; leaving agents unchanged")
 	default:
-		if err := p.setDeclaration(update.Revision.Revision, update.Revision.Value); err != nil {
+		if err := p.SetDeclaration(update.Revision.Revision, update.Revision.Value, c.now()); err != nil {
 			c.Log.Error("the declaration is invalid; leaving agents unchanged", "cause", err)
 			return false
 		}
 		c.Log.Info("applying declaration", "revision", update.Revision.Revision)
-		for name, effect := range p.held {
+		for name, effect := range p.Held() {
 			c.Log.Warn("the declaration was restored from a backup; holding an agent", "agent", name, "would", effect)
 		}
 		return true
@@ -167,29 +168,23 @@ func (c Config) applyUpdate(p *plan, update runtime.Observation) bool {
 // startOffline applies the declaration cached on disk, unless one has already arrived from NATS.
 func (h *Hive) startOffline() {
 	switch cached := h.store.savedState; {
-	case h.plan.seenLive:
-	case cached.Revision == 0 || h.plan.setCachedDeclaration(cached.Revision, []byte(cached.Record)) != nil:
+	case h.plan.SeenLive():
+	case cached.Revision == 0 || h.plan.SetCachedDeclaration(cached.Revision, []byte(cached.Record)) != nil:
 		h.Log.Warn("the declaration is unavailable and the store has no copy; leaving agents unchanged")
 	default:
 		h.Log.Warn("the declaration is unavailable; applying the copy cached in the store",
 			"from_store", true, "revision", cached.Revision, "age", h.now().Sub(cached.SeenAt).Round(time.Second).String())
-		h.plan.scheduleReport(h.now())
+		h.plan.ScheduleReport(h.now())
 	}
 }
 
 // tick runs once a second. It expires old check results and duplicate-hive warnings. If saving the
 // hive's state to disk was deferred or has failed, it makes the next reconcile save it.
 func (h *Hive) tick() {
-	now := h.now()
-	h.plan.updateAllStatuses(now)
-	h.collectNotices()
-	if h.plan.saveSoon {
-		h.plan.saveSoon, h.plan.saveNow = false, true
-	}
-	if h.duplicate.expire(now) {
+	if h.plan.Tick(h.now()) {
 		h.Log.Info("the duplicate hive has stopped reporting")
-		h.plan.scheduleReport(now)
 	}
+	h.collectNotices()
 	if h.store.problem() != "" {
 		h.store.dirty = true
 	}
@@ -199,16 +194,15 @@ func (h *Hive) tick() {
 // stops.
 func (h *Hive) adoptAgents(ctx context.Context) {
 	for _, f := range h.found {
-		h.plan.adopt(f.Agent, f.Revision, f.Began)
-		// Recognize returns true if the running process was started from this config.
-		if a := h.plan.agents[f.Agent]; h.runner.Recognize(a.name, a.config) {
-			a.appliedConfig = a.config
-			h.restartIfMoved(a)
+		config := h.plan.Adopt(f.Agent, f.Revision, f.Began)
+		if h.runner.Recognize(f.Agent, config) {
+			h.plan.ProcessRecognized(f.Agent)
+			h.restartIfMoved(f.Agent)
 		}
 		if f.Stopping {
 			h.Log.Info("resuming a stop that an earlier process of this hive began", "agent", f.Agent)
-			h.runChange(ctx, h.plan.inheritChange(f.Agent, f.Revision, h.now()), func(ctx context.Context) string {
-				return textOf(h.runner.Apply(ctx, runner.Request{Agent: f.Agent, State: wire.Offline})) // Bring applies a state
+			h.runChange(ctx, h.plan.InheritChange(f.Agent, f.Revision, h.now()), func(ctx context.Context) string {
+				return plan.ErrorText(h.runner.Apply(ctx, runner.Request{Agent: f.Agent, State: wire.Offline})) // Bring applies a state
 			})
 		}
 		h.handleExit(f.Agent)
@@ -219,63 +213,61 @@ func (h *Hive) adoptAgents(ctx context.Context) {
 // for never). It saves the hive's state to disk before it starts any change.
 func (h *Hive) reconcile(ctx context.Context, now time.Time) time.Time {
 	p := h.plan
-	for _, a := range p.cancelStaleChanges(now) {
-		h.Log.Warn("cancelling a change because the desired state has changed", "agent", a.agent, "state", a.state)
-		h.cancelChange[a.agent]()
+	for _, a := range p.CancelStaleChanges(now) {
+		h.Log.Warn("cancelling a change because the desired state has changed", "agent", a.Agent, "state", a.State)
+		h.cancelChange[a.Agent]()
 	}
 	h.prune()
 	h.verifyReplacements(ctx) // looks in the declaration's history for agents that were destroyed and recreated
 	fetchAt := h.runFetches(ctx, now)
-	started := p.startChanges(now)
-	if h.store != nil && (h.store.dirty || p.saveNow) {
+	started := p.StartChanges(now)
+	if h.store != nil && (h.store.dirty || p.MustSave()) {
 		h.save()
 	}
-	for _, act := range started {
-		h.Log.Info("changing agent", "agent", act.agent, "state", act.state)
-		a := p.agents[act.agent]
-		order, env := runner.Request{Agent: a.name, State: act.state, Config: a.change.config, Revision: a.dataRevision, Unwell: a.unhealthy}, h.hookEnv(a)
-		mayFetch, running, hasRun := a.fetching == "" && !a.awaitsAssets, a.running, a.incidents.HasRun
-		h.runChange(ctx, act, func(ctx context.Context) string {
+	for _, c := range started {
+		h.Log.Info("changing agent", "agent", c.Agent, "state", c.State)
+		env := h.hookEnv(c.DataRevision)
+		h.runChange(ctx, c.Action, func(ctx context.Context) string {
 			if h.runner != nil {
-				return textOf(h.bring(ctx, order, mayFetch, running, hasRun))
+				return plan.ErrorText(h.applyWithRunner(ctx, c))
 			}
-			return h.runOnChange(ctx, act, order.Config, env...)
+			return h.runOnChange(ctx, c.Action, c.Config, env...)
 		})
 	}
-	return earliest(p.nextWakeup(now), fetchAt)
+	return plan.Earliest(p.NextWakeup(now), fetchAt)
 }
 
 // save writes the plan's state to the store. If saving begins to fail or recovers, it schedules a
 // report.
 func (h *Hive) save() {
-	h.store.StartedOffline, h.store.Agents, h.plan.saveNow = h.plan.startedOffline, h.plan.checkpoints(), false
+	h.store.StartedOffline, h.store.Agents = h.plan.TakeCheckpoints()
 	if h.store.save() {
-		h.plan.scheduleReport(h.now())
+		h.plan.ScheduleReport(h.now())
 	}
 }
 
 // runChange runs work in a goroutine and passes its result (an error text, or "") to the plan.
-func (h *Hive) runChange(ctx context.Context, a action, work func(context.Context) (problem string)) {
+func (h *Hive) runChange(ctx context.Context, a plan.Action, work func(context.Context) (problem string)) {
 	workCtx, stop := context.WithCancel(ctx)
-	h.cancelChange[a.agent] = stop
+	h.cancelChange[a.Agent] = stop
 	h.tasks.Go(func() {
 		defer stop()
 		problem := work(workCtx)
 		h.post(ctx, func() {
-			delete(h.cancelChange, a.agent)
-			if problem != "" && (h.runner == nil || !h.plan.agents[a.agent].change.cancelled) {
-				h.Log.Warn("change failed; will retry", "agent", a.agent, "state", a.state, "cause", problem)
+			delete(h.cancelChange, a.Agent)
+			if problem != "" && (h.runner == nil || !h.plan.Cancelled(a.Agent)) {
+				h.Log.Warn("change failed; will retry", "agent", a.Agent, "state", a.State, "cause", problem)
 			}
 			if h.runner != nil {
 				// Runs is true if the agent has a process, and Looks if health checks apply to it.
-				h.plan.setProcessInfo(a.agent, h.runner.Running(a.agent), h.runner.HasCommand(a.agent))
+				h.plan.SetProcessInfo(a.Agent, h.runner.Running(a.Agent), h.runner.HasCommand(a.Agent))
 				h.collectNotices()
-				defer h.handleExit(a.agent)
+				defer h.handleExit(a.Agent)
 			}
-			if h.plan.finishChange(a, problem, h.now()) {
-				h.plan.scheduleReport(h.now())
+			if h.plan.FinishChange(a, problem, h.now()) {
+				h.plan.ScheduleReport(h.now())
 			}
-			h.restartIfMoved(h.plan.agents[a.agent])
+			h.restartIfMoved(a.Agent)
 		})
 	})
 }
@@ -283,12 +275,12 @@ func (h *Hive) runChange(ctx context.Context, a action, work func(context.Contex
 // handleExit passes an unexpected exit of the agent's process, if there was one, to the plan. It
 // does nothing during a change, which may replace the process; runChange calls it again afterwards.
 func (h *Hive) handleExit(name string) {
-	if a := h.plan.agents[name]; a == nil || a.change != nil {
+	if !h.plan.Idle(name) {
 		return
 	}
 	if end := h.runner.TakeExit(name); end != nil {
 		h.Log.Warn("agent exited", "agent", name, "cause", end.Why)
-		h.plan.processExited(name, end.Why, end.Ran, h.now()) // Ran is how long the process ran
+		h.plan.ProcessExited(name, end.Why, end.Ran, h.now()) // Ran is how long the process ran
 	}
 }
 
@@ -298,32 +290,31 @@ func (h *Hive) collectNotices() {
 		return
 	}
 	for _, n := range h.runner.TakeNotices() {
-		h.plan.recordNotice(n.Agent, n.Text, h.now())
+		h.plan.RecordNotice(n.Agent, n.Text, h.now())
 	}
 }
 
 // runChecks cancels and starts health checks as the plan directs, and returns when to call it again
 // (zero for never). Each check sends its result to h.checkResults.
 func (h *Hive) runChecks(ctx context.Context, now time.Time) time.Time {
-	for _, name := range h.plan.checksToCancel {
+	start, cancel, next := h.plan.DueChecks(now)
+	for _, name := range cancel {
 		h.cancelCheck[name]()
 	}
-	h.plan.checksToCancel = nil
-	due, next := h.plan.dueChecks(now)
-	for _, a := range due {
-		expected, config, env := action{a.name, a.state}, a.appliedConfig, h.hookEnv(a)
+	for _, c := range start {
+		env := h.hookEnv(c.DataRevision)
 		workCtx, stop := context.WithCancel(ctx)
-		h.cancelCheck[a.name] = stop
+		h.cancelCheck[c.Agent] = stop
 		h.tasks.Go(func() {
 			defer stop()
 			var err error
 			if h.runner != nil {
-				err = h.runner.Check(workCtx, expected.agent, expected.state) // Look is the health check
+				err = h.runner.Check(workCtx, c.Agent, c.State) // Look is the health check
 			} else {
-				err = runCheck(workCtx, commandFor(h.Check, h.Name, expected, config, env...))
+				err = runCheck(workCtx, commandFor(h.Check, h.Name, c.Action, c.Config, env...))
 			}
 			select {
-			case h.checkResults <- checkResult{expected.agent, err}:
+			case h.checkResults <- checkResult{c.Agent, err}:
 			case <-ctx.Done():
 			}
 		})
@@ -334,21 +325,46 @@ func (h *Hive) runChecks(ctx context.Context, now time.Time) time.Time {
 // updateLeases passes changed service registrations to the agents' lease renewers, creating a
 // renewer on first use.
 func (h *Hive) updateLeases(ctx context.Context) {
-	for _, a := range h.plan.leaseUpdates {
-		if h.leases[a.name] == nil {
-			h.leases[a.name] = lease.Announce(h.Bus.Conn(), h.Name, a.name, lease.Options{
-				Log: h.Log.With("agent", a.name),
-				Told: func(problem error) { // called when the registration fails or recovers
-					if problem != nil {
-						h.post(ctx, func() { h.plan.leaseFailed(a, problem, h.now()) })
-					}
-				},
-				Confirmed: func(registered bool) {
-					h.post(ctx, func() { h.plan.leaseConfirmed(a, registered, h.now()) })
-				},
-			})
+	for _, u := range h.plan.TakeLeaseUpdates() {
+		if h.leases[u.Agent] == nil {
+			h.leases[u.Agent] = h.newRenewer(ctx, u.Agent)
 		}
-		h.leases[a.name].Set(lease.Backend{Service: a.service.Name, Address: expandAddress(a.service.Address, h.address)}, a.wantRegistered)
+		h.leases[u.Agent].Set(lease.Backend{Service: u.Service.Name, Address: expandAddress(u.Service.Address, h.address)}, u.Register)
 	}
-	h.plan.leaseUpdates = nil
+}
+
+// newRenewer returns a lease renewer that passes its results to the plan until the agent is pruned.
+func (h *Hive) newRenewer(ctx context.Context, name string) (renewer *lease.Keeper) {
+	post := func(event func()) {
+		h.post(ctx, func() {
+			if h.leases[name] == renewer {
+				event()
+			}
+		})
+	}
+	return lease.Announce(h.Bus.Conn(), h.Name, name, lease.Options{
+		Log: h.Log.With("agent", name),
+		Told: func(problem error) {
+			if problem != nil {
+				post(func() { h.plan.LeaseFailed(name, problem, h.now()) })
+			}
+		},
+		Confirmed: func(registered bool) {
+			post(func() { h.plan.LeaseConfirmed(name, registered, h.now()) })
+		},
+	})
+}
+
+// prune prunes the plan. For each removed agent, it drops the state in the runner (the optional
+// process supervisor) and ends the lease that registers the agent in service discovery.
+func (h *Hive) prune() {
+	for _, name := range h.plan.Prune() {
+		if h.runner != nil {
+			h.runner.Forget(name)
+		}
+		if renewer := h.leases[name]; renewer != nil {
+			delete(h.leases, name)
+			h.tasks.Go(func() { _ = renewer.End() }) // on failure the lease expires
+		}
+	}
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
-	"muster/internal/agentconfig"
+	"muster/edge/hive/internal/plan"
 	"muster/internal/ctxtime"
 	"muster/runtime"
 	"muster/runtime/store"
@@ -41,27 +41,18 @@ type reportState struct {
 }
 
 // sendReportIfDue starts to write a report if the periodic one is due, or if a change of status is
-// due to be reported (at h.plan.reportDue). It returns the time at which the event loop must call
+// due to be reported. It returns the time at which the event loop must call
 // it again. Zero means that no timer is needed, because the loop calls it after every event.
 func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 	if h.reports.nextAt.IsZero() {
 		return time.Time{}
 	}
-	if due := earliest(h.reports.nextAt, h.plan.reportDue); now.Before(due) {
+	if due := plan.Earliest(h.reports.nextAt, h.plan.ReportDue()); now.Before(due) {
 		return due
 	}
 	h.reports.nextAt = time.Time{}
-	r := h.plan.report(now)
-	// Add this process's identifier and the hive-wide problems: a second hive process with the same
-	// name, or a failure to save state to disk.
-	r.Process, r.Problem = h.duplicate.self, joinProblems(h.duplicate.problem(), h.store.problem())
+	r := h.plan.StartReport(h.store.problem(), now)
 	r.Version = h.Version
-	r.Features = agentconfig.Features() // the config features that this release supports
-	if h.plan.runsConfigs {
-		r.Features = append(r.Features, wire.FeatureRunner)
-	}
-	h.plan.describeHolds(&r, h.Name)
-	h.plan.reportSent(r)
 	previous := h.reports.revision
 	h.tasks.Go(func() {
 		put, err := h.putReport(ctx, &r, previous)
@@ -79,8 +70,8 @@ func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 // it differs from the previous one.
 func (h *Hive) finishReport(r wire.Report, outcome reportOutcome, err error) {
 	if h.reports.nextAt = h.now().Add(time.Second); outcome != notStored {
-		h.reports.nextAt = h.plan.nextReport(h.now())
-		h.plan.reportStored(r)
+		h.reports.nextAt = h.plan.NextReport(h.now())
+		h.plan.ReportStored(r)
 	}
 	switch last := h.reports.lastOutcome; {
 	case last == outcome:

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -54,6 +55,21 @@ func TestEncode_FitsItsLimit(t *testing.T) {
 		if d := cmp.Diff(want, got); d != "" {
 			t.Errorf("limit %d: want -, got +\n%s", limit, d)
 		}
+	}
+}
+
+func TestEncode_DropsObservationsBeforeErrors(t *testing.T) {
+	r := wire.Report{WantedRevision: 1, ReportedAt: start, Agents: map[string]wire.ReportAgent{}}
+	at := start.Add(time.Millisecond)
+	for i := range 5000 {
+		r.Agents[fmt.Sprintf("a%04d", i)] = wire.ReportAgent{State: wire.Up, Observed: &wire.Observed{Since: &at, ObservedAt: &at}}
+	}
+	if body, err := encodeReport(r, 1<<20); err != nil || strings.Count(string(body), `"up"`) != 5000 || strings.Count(string(body), `"since":"`) != 5000 {
+		t.Errorf("%v, %.300s", err, body)
+	}
+	r.Agents["a0000"] = wire.ReportAgent{State: wire.Up, Error: "whole", ConfigHash: "hash"}
+	if body, err := encodeReport(r, 200_000); err != nil || len(body) > 200_000 || !strings.Contains(string(body), `"error":"whole","config_hash":"hash"`) {
+		t.Errorf("with little room: %v, %.300s", err, body)
 	}
 }
 

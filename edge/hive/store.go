@@ -13,6 +13,7 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
+	"muster/edge/hive/internal/plan"
 	"muster/runtime/disk"
 )
 
@@ -43,8 +44,8 @@ type savedState struct {
 	// cached declaration before the hive could get the current one from NATS.
 	StartedOffline map[string]string `json:"started_from_store,omitempty"`
 
-	Address string                `json:"address,omitzero"` // the hive's address, for a start without NATS
-	Agents  map[string]checkpoint `json:"agents"`           // saved state of each agent; nil if an older release wrote the file
+	Address string                     `json:"address,omitzero"` // the hive's address, for a start without NATS
+	Agents  map[string]plan.Checkpoint `json:"agents"`           // saved state of each agent; nil if an older release wrote the file
 }
 
 // envelope is the format of the file. The checksum detects corruption that leaves valid JSON.
@@ -127,5 +128,5 @@ func (s *localStore) problem() string {
 	if s == nil || s.saveErr == nil {
 		return ""
 	}
-	return "cannot save the declaration to the store: " + textOf(s.saveErr)
+	return "cannot save the declaration to the store: " + plan.ErrorText(s.saveErr)
 }
