@@ -196,7 +196,7 @@ func TestImports_RulesRefuse(t *testing.T) {
 		{"client/call.go", "muster/runtime"},
 		{"internal/server/node/node.go", "muster/cmd/muster/cli"},
 		{"cmd/muster/watch/watch.go", "muster/cmd/muster/call"},
-		{"acceptance/main_test.go", "github.com/stretchr/testify/require"},
+		{"acceptance/harness_main_test.go", "github.com/stretchr/testify/require"},
 		{"pkg/util.go", "muster/wire"},
 	} {
 		if whyForbidden(c[0], c[1]) == "" {

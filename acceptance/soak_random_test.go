@@ -55,7 +55,7 @@ func TestInAnyOrder(t *testing.T) {
 const stepsPerRound = 12
 
 // randomFaultTest is the state of TestInAnyOrder: one NATS server, the Muster processes, and the
-// client workloads. The files random_faults_*_test.go hold the faults, the workloads and the
+// client workloads. The files soak_random_*_test.go hold the faults, the workloads and the
 // checks.
 type randomFaultTest struct {
 	t           *testing.T

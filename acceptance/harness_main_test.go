@@ -5,21 +5,44 @@
 // memory, and muster commands run on goroutines. Tests of signals, child processes and clusters run
 // the built binary in real time.
 //
+// # Subjects
+//
+// A file's prefix names its subject. The subjects share one package, because each further package
+// would link its own test binary and build muster again.
+//
+//	app_       apps, with their files, secrets and logs
+//	cli_       commands, exit codes, prompts and completion
+//	contract_  rules for every op: names, error codes, schemas and the Go client
+//	declare_   declarations: concurrent writers, retries, limits and undo
+//	events_    one event per revision
+//	fleet_     views of the whole fleet, the board, and capacity
+//	fn_        custom functions
+//	harness_   fixtures that several subjects share
+//	hive_      the hive process, its hooks and its runner
+//	manual_    the commands and recipes of the manual
+//	perms_     NATS permissions, account boundaries and caller identity
+//	rack_      joins, membership changes and sleds
+//	released_  compatibility with releases of Muster and nats-server
+//	replica_   `muster serve`: lifecycle, preferred writer, overload, storage and telemetry
+//	resolve_   services, leases and DNS
+//	rollout_   rollouts and rollbacks
+//	server_    `muster server`: enrolment, clusters, disks, backups and systemd
+//	soak_      the fault suites that can run for an hour, and their models
+//	trigger_   triggers and dead letters
+//
+// A file with "harness" after its prefix holds fixtures for that subject.
+//
 // # Where to start
 //
-// A typical test starts a server with [natstest.Start], starts a replica (a `muster serve` process)
-// with serveProcess, and sends requests with mustRequest. Read the harness in this order:
+// A typical test starts a server with [natstest.Start], starts a replica with serveProcess, and
+// sends requests with mustRequest. Read the harness in this order:
 //
-//   - main_test.go: TestMain, the build of the binary, and the default NATS users.
-//   - program_test.go: runs a muster command and captures its output.
-//   - caller_test.go: sends requests and validates the format of every reply.
-//   - replica_test.go: serves one function inside the test process, under its own name, so that a
-//     test can choose the replica that handles a request.
-//   - bucket_test.go: reads and writes KV buckets directly.
-//
-// Files named *_harness_test.go or *_harness_linux_test.go hold the fixtures of one area, such as
-// racks or rollouts. The two largest fault injection tests start in cluster_faults_test.go and
-// random_faults_test.go.
+//   - harness_main_test.go: TestMain, the build of the binary, and the default NATS users.
+//   - harness_program_test.go: runs a muster command and captures its output.
+//   - harness_request_test.go: sends requests and validates the format of every reply.
+//   - harness_replica_test.go: serves one function inside the test process, under its own name, so
+//     that a test can choose the replica that handles a request.
+//   - harness_bucket_test.go: reads and writes KV buckets directly.
 //
 // # Build tags
 //

@@ -52,7 +52,7 @@ func startBackendProgram(t *testing.T, url string, args ...string) (stop func())
 	}
 }
 
-// What needs more than Go and a shell is in services_long_test.go.
+// What needs more than Go and a shell is in manual_services_long_test.go.
 func TestServicesDocument(t *testing.T) {
 	t.Parallel()
 	url := natstest.Start(t).URL()
