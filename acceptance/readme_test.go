@@ -92,7 +92,7 @@ func TestReadme(t *testing.T) {
 	url, _ := up.waitReady()
 	nc := natstest.Connect(t, url)
 	first, tour := readDocCommands(t, "../README.md"), readDocCommands(t, "../docs/tour.md")
-	if len(first) < 6 || len(tour) < 10 {
+	if len(first) < 1 || len(tour) < 16 {
 		t.Fatalf("only %d commands found in README.md, %d in docs/tour.md", len(first), len(tour))
 	}
 	for _, s := range slices.Concat(first, tour) {
