@@ -2,12 +2,17 @@ package main
 
 import (
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/alecthomas/kong"
+
+	"muster/cmd/muster/call"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/serve"
+	"muster/internal/server/builtin"
 )
 
 func TestHelp(t *testing.T) {
@@ -19,7 +24,10 @@ func TestHelp(t *testing.T) {
 		t.Errorf("muster alone prints something else than muster --help: %+v", bare)
 	}
 	expectHelpContains(t, top, "muster up", "Exit codes: 0 success, 2 usage, 3 refused, 4 conflict, 5 unavailable")
-	expectHelpContains(t, top, "sled Run on a sled", "sled unlock Prove")
+	if !strings.HasPrefix(top.Out, "Muster runs serverless functions on NATS") || strings.Count(top.Out, "\n") > 60 {
+		t.Errorf("muster --help must start with Muster's purpose, and fit in 60 lines:\n%s", top.Out)
+	}
+	expectHelpContains(t, muster.Run("sled", "--help"), "Run on a sled", "sled unlock Prove")
 	fields := reflect.VisibleFields(reflect.TypeFor[commands]())
 	for _, f := range fields {
 		name := strings.ToLower(f.Name)
@@ -44,6 +52,44 @@ func TestHelp(t *testing.T) {
 	expectHelpContains(t, muster.Run("sled", "--help"), "--part=P", "--serial=S", "--store=DIR", "--on-start=CMD", "--on-network=CMD", "--http=ADDR", "sled unlock", "MUSTER_SUBNET")
 	expectHelpContains(t, muster.Run("sled", "unlock", "--help"), "--part=P", "--timeout=10s", "never the secret")
 	expectHelpContains(t, muster.Run("bench", "--help"), "muster_bench", "(default 3s)")
+}
+
+// The overview omits subcommands, so the command's own help, completion and the man page must have them.
+func TestHelp_EveryCommandIsInOneGroup(t *testing.T) {
+	parser, err := kong.New(&commands{}, kong.Name("muster"), kong.Vars(builtin.Vars()), call.Ops(builtin.Values()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var listed, all []string
+	for _, group := range helpGroups {
+		for _, c := range group.commands {
+			listed = append(listed, c.name)
+		}
+	}
+	top, man, offers := muster.Run("--help"), muster.Run("man"), muster.Run("__complete", "--", "")
+	for _, cmd := range parser.Model.Children {
+		all = append(all, cmd.Name)
+		expectHelpContains(t, top, "\n  "+cmd.Name+" ")
+		expectHelpContains(t, offers, cmd.Name+"\t")
+		expectHelpContains(t, man, ".SS muster "+cmd.Name)
+		if cmd.Leaf() {
+			continue
+		}
+		own := muster.Run(cmd.Name, "--help")
+		for _, sub := range cmd.Leaves(true) {
+			expectHelpContains(t, own, "\n  "+cmd.Name+" "+sub.Name)
+			expectHelpContains(t, man, ".SS muster "+cmd.Name+" "+sub.Name)
+		}
+	}
+	slices.Sort(listed)
+	if slices.Sort(all); !slices.Equal(listed, all) {
+		t.Errorf("helpGroups has\n%q, but the commands are\n%q", listed, all)
+	}
+	for line := range strings.Lines(top.Out) {
+		if len(line) > helpWidth+1 {
+			t.Errorf("this line is too long: %s", line)
+		}
+	}
 }
 
 // expectHelpContains fails the test unless the help page contains each of texts, ignoring line

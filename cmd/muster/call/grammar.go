@@ -42,12 +42,12 @@ func Ops(fns []spec.Function) kong.Option {
 				group.Elem().Field(i).Addr().Interface().(*opCommand).configure(fn.Name, op)
 			}
 			help := sentence(fn.Description + ": " + strings.Join(names, ", "))
-			// The tag cli.Folded leaves the subcommands out of the top-level help.
+			// The tag cli.Folded makes the function's name alone print its help.
 			tags := []string{cli.Folded + `:""`}
 			if fn.Name == wire.Secret {
 				tags = append(tags, `confidential:"muster secret set NAME reads the value from standard input, or from a file with -f"`)
 			}
-			if err := kong.DynamicCommand(fn.Name, help, "Functions (each op is a subcommand):", group.Interface(), tags...).Apply(k); err != nil {
+			if err := kong.DynamicCommand(fn.Name, help, "", group.Interface(), tags...).Apply(k); err != nil {
 				return err
 			}
 		}

@@ -33,8 +33,8 @@ type Streams struct {
 // to its standard output fails, and its writes to standard error never block.
 type Daemon interface{ Daemon() }
 
-// Folded is a struct tag key for a command with many subcommands. The top-level help lists only the
-// command itself, and the command's own help lists the subcommands.
+// Folded is a struct tag key for a command with many subcommands. Run without a subcommand, such a
+// command prints its help, which lists them.
 const Folded = "folded"
 
 // brokenPipes receives a daemon's SIGPIPE signals until the process exits. It is never read.
@@ -42,7 +42,7 @@ var brokenPipes = make(chan os.Signal, 1)
 
 // Run parses args, runs the selected command and returns its exit code. grammar is a pointer to the
 // struct that defines the commands for kong, and options are passed on to [kong.New]. Cancelling
-// ctx stops the command.
+// ctx stops the command. If the struct has a method Overview() string, that is the top-level help.
 func Run(ctx context.Context, grammar any, args []string, std Streams, options ...kong.Option) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -117,20 +117,14 @@ func usageText(err error) string {
 // default subcommand, which runs when no subcommand is named, the help includes the subcommand's
 // flags.
 func printHelp(o kong.HelpOptions, ctx *kong.Context) error {
+	if g, ok := ctx.Model.Target.Interface().(interface{ Overview() string }); ok && ctx.Selected() == nil {
+		_, err := io.WriteString(ctx.Stdout, g.Overview())
+		return err
+	}
 	if cmd := ctx.Selected(); cmd != nil && cmd.DefaultCmd != nil {
 		defaultCmd := *cmd.DefaultCmd
 		cmd.Flags = append(slices.Clone(cmd.Flags), defaultCmd.Flags...)
 		cmd.Detail = defaultCmd.Detail
-	}
-	if ctx.Selected() == nil {
-		for _, cmd := range ctx.Model.Children {
-			if cmd.Tag.Has(Folded) {
-				cmd.Children = nil // omit the subcommands from the top-level help
-			}
-			if cmd.DefaultCmd != nil { // list the default subcommand under its parent's name, with the parent's help
-				cmd.DefaultCmd.Name, cmd.DefaultCmd.Help, cmd.DefaultCmd.Hidden = "", cmd.Help, false
-			}
-		}
 	}
 	for _, f := range ctx.Model.Flags {
 		f.Hidden = !Offered(f, ctx.Selected())

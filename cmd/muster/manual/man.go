@@ -23,7 +23,7 @@ func (Man) Help() string { return "To read it:\n\n    muster man | man -l -" }
 // Run prints the man page as roff source.
 func (Man) Run(k *kong.Context, std cli.Streams) error {
 	p := manPage{shared: map[string][]*kong.Flag{}}
-	p.WriteString(".TH MUSTER 1 \"\" Muster \"User Commands\"\n.nh\n.ad l\n.SH NAME\nmuster \\- a control plane for a fleet, on NATS\n")
+	p.WriteString(".TH MUSTER 1 \"\" Muster \"User Commands\"\n.nh\n.ad l\n.SH NAME\nmuster \\- serverless functions on NATS that ship and supervise programs\n")
 	p.WriteString(".SH SYNOPSIS\n.B muster\n.I command\n.RI [ arguments ]\n.RI [ flags ]\n.SH DESCRIPTION\n")
 	p.writeText(k.Model.Help)
 	p.writeFlags(k.Model.Flags)
