@@ -34,8 +34,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(natstest.Main(m)) }
 
-// patience is how long a test waits for something that must happen.
-const patience = time.Minute
+// waitTimeout is how long a test waits for something that must happen.
+const waitTimeout = time.Minute
 
 // world is a NATS server with the built-in functions declare and registry.
 type world struct {
@@ -83,7 +83,7 @@ func (w *world) serveBuiltIn(flags dial.Flags) (stop func()) {
 		services = append(services, s)
 	}
 	stop = sync.OnceFunc(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		_ = errors.Join(bus.Stop(ctx, services...), bus.Close(ctx)) // the server may be down
 	})
@@ -101,7 +101,7 @@ func (w *world) serveBuiltIn(flags dial.Flags) (stop func()) {
 
 func (w *world) eventually(what string, condition func() bool) {
 	w.t.Helper()
-	natstest.Eventually(w.t, patience, what, condition)
+	natstest.Eventually(w.t, waitTimeout, what, condition)
 }
 
 type syncBuffer struct {
@@ -188,7 +188,7 @@ func request(t *testing.T, nc *nats.Conn, subject, body string, header ...string
 	for i := 0; i < len(header); i += 2 {
 		m.Header.Set(header[i], header[i+1])
 	}
-	reply, err := nc.RequestMsg(m, patience)
+	reply, err := nc.RequestMsg(m, waitTimeout)
 	if err != nil {
 		t.Fatalf("%s: %v", subject, err)
 	}

@@ -103,7 +103,7 @@ func TestFunctionsWorkWithTheirOwnUsers(t *testing.T) {
 		for _, subject := range []string{"count.view.k", "relay.view.k", "relay.view.seen"} {
 			u.await(`"value":2}`, subject)
 		}
-		_, err = events.NextMsg(patience)
+		_, err = events.NextMsg(waitTimeout)
 		must(t, err)
 		trigger(t, publisher, "count.add.k", "1", by(1))
 		u.await(`"value":3}`, "count.view.k")

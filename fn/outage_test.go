@@ -49,7 +49,7 @@ func TestTransfersAreExactAcrossAnOutageOfAnHour(t *testing.T) {
 	})
 }
 
-// A trigger from anyone else would be dead-lettered after 20 deliveries.
+// A trigger from any other publisher would be dead-lettered after 20 deliveries.
 func TestSendsRetryWithoutACount(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newCounter("count", nil))

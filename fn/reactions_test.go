@@ -157,7 +157,7 @@ func TestReactionThatCannotWriteIsReported(t *testing.T) {
 		}
 		limitWrites(200)
 		w.addTimes(1, "k")
-		w.eventually("status shows it", func() bool { return strings.Contains(fmt.Sprint(w.status("mirror").Problems), "the reaction to count") })
+		w.eventually("status shows the problem", func() bool { return strings.Contains(fmt.Sprint(w.status("mirror").Problems), "the reaction to count") })
 		limitWrites(-1)
 		w.await(`"value":1}`, "mirror.view.k")
 	})

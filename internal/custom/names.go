@@ -1,6 +1,6 @@
-// Package custom holds what a custom function (one that a user has written with package fn) and the
-// rest of Muster must agree on: the names of its streams and subjects, the access that an admin can
-// grant it, and its requests to the registry. Start with [CheckName].
+// Package custom holds what a custom function and the rest of Muster must agree on: the names of
+// its streams and subjects, the access that an admin can grant it, and its requests to the
+// registry. Start with [CheckName].
 package custom
 
 import (

@@ -8,7 +8,7 @@ import (
 )
 
 // This file defines the requests that a custom function sends to the registry. The function's name
-// is in their subjects, so permissions keep one function from speaking for another.
+// is in their subjects, so permissions keep one function from impersonating another.
 
 // Names of the registry's ops for custom functions.
 const (

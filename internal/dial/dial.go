@@ -1,6 +1,6 @@
 // Package dial works out which NATS servers to connect to and how to authenticate, for the muster
-// command, package client and custom functions. Like the nats CLI, it reads flags, environment variables and NATS
-// contexts (the nats CLI's JSON connection profiles). Start with [Flags.Dial].
+// command, package client and custom functions. Like the nats CLI, it reads flags, environment
+// variables and NATS contexts. Start with [Flags.Dial].
 //
 // Any setting may contain a secret, even by mistake. Errors therefore name the flag, variable or
 // context field that a setting came from, and do not print its value.

@@ -7,7 +7,7 @@ import (
 
 // Like the nats CLI, expandPath uses the user's account entry. A context is then found under sudo
 // and in system services, where HOME belongs to another user or is unset.
-func TestHome_IsThatOfTheUser(t *testing.T) {
+func TestExpandPath_UsesTheAccountsHome(t *testing.T) {
 	u, err := user.Current()
 	if err != nil {
 		t.Skip("this user has no account")

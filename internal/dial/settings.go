@@ -15,8 +15,7 @@ import (
 	"muster/internal/textfile"
 )
 
-// This file merges connection settings from flags, environment variables and a NATS context (one of
-// the nats CLI's JSON connection profiles).
+// This file merges connection settings from flags, environment variables and a NATS context.
 
 // setting is one connection setting. Any setting may hold a secret that was put there by mistake,
 // so errors name the source and do not print the value.

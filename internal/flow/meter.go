@@ -12,7 +12,7 @@ import (
 // Metered is the last dial option of a connection for bulk transfers. It enables [Busy].
 //
 // The connection sends a ping every second, because a server does not check a client from which it
-// hears. It waits two minutes for the answers, which queue behind the data.
+// receives data. It waits two minutes for the replies, which queue behind the data.
 func Metered(o *nats.Options) error {
 	m := &meter{dialer: o.CustomDialer}
 	if m.dialer == nil {

@@ -15,7 +15,7 @@ func stream(name, leader string, peers ...*jetstream.PeerInfo) Stream {
 	})
 }
 
-func heard(name string, lag uint64) *jetstream.PeerInfo {
+func active(name string, lag uint64) *jetstream.PeerInfo {
 	return &jetstream.PeerInfo{Name: name, Current: lag == 0, Active: time.Second, Lag: lag}
 }
 
@@ -27,24 +27,24 @@ func killed(name string) *jetstream.PeerInfo {
 func TestAssess(t *testing.T) {
 	up := func(name string) Server { return Server{Name: name, State: Up} }
 	missing := func(name string) Server { return Server{Name: name, State: Missing} }
-	whole, allUp := stream("W", "a", heard("b", 0), heard("c", 0)), []Server{up("a"), up("b"), up("c")}
+	whole, allUp := stream("W", "a", active("b", 0), active("c", 0)), []Server{up("a"), up("b"), up("c")}
 	leaderless := stream("S", "", &jetstream.PeerInfo{Name: "a", Current: true}, &jetstream.PeerInfo{Name: "b"}, &jetstream.PeerInfo{Name: "c"})
 	for name, c := range map[string]struct {
 		observed []Stream
 		want     Cluster
 	}{
-		"writes in flight": {[]Stream{stream("S", "a", heard("b", 0), heard("c", 40))}, Cluster{Servers: allUp, MayFail: 1}},
-		"one killed":       {[]Stream{stream("S", "a", heard("b", 0), killed("c"))}, Cluster{Servers: []Server{up("a"), up("b"), missing("c")}}},
+		"writes in flight": {[]Stream{stream("S", "a", active("b", 0), active("c", 40))}, Cluster{Servers: allUp, MayFail: 1}},
+		"one killed":       {[]Stream{stream("S", "a", active("b", 0), killed("c"))}, Cluster{Servers: []Server{up("a"), up("b"), missing("c")}}},
 		"one of five killed": {
-			[]Stream{stream("S", "a", heard("b", 0), heard("c", 0), heard("d", 0), killed("e"))},
+			[]Stream{stream("S", "a", active("b", 0), active("c", 0), active("d", 0), killed("e"))},
 			Cluster{Servers: []Server{up("a"), up("b"), up("c"), up("d"), missing("e")}, MayFail: 1},
 		},
 		"behind": {
-			[]Stream{whole, stream("S", "a", heard("b", 0), heard("c", 5000))},
+			[]Stream{whole, stream("S", "a", active("b", 0), active("c", 5000))},
 			Cluster{Servers: []Server{up("a"), up("b"), {"c", Lagging, "S"}}},
 		},
 		"silent on one stream": {
-			[]Stream{whole, stream("S", "a", heard("b", 0), killed("c"))},
+			[]Stream{whole, stream("S", "a", active("b", 0), killed("c"))},
 			Cluster{Servers: []Server{up("a"), up("b"), {"c", Lagging, "S"}}},
 		},
 		"a leader without followers": {
@@ -79,7 +79,7 @@ func TestAssess_VersionsAndConsumerLimits(t *testing.T) {
 		{version: "3.0.0", consumers: 40, limit: 50, crowded: true},
 		{version: "", consumers: 900}, // reported by an older Muster release
 	} {
-		s := stream("S", "a", heard("b", 0), heard("c", 0))
+		s := stream("S", "a", active("b", 0), active("c", 0))
 		if s.Version, s.Consumers, s.MaxConsumers = c.version, c.consumers, c.limit; c.standalone {
 			s.Peers = nil
 		}
@@ -90,7 +90,7 @@ func TestAssess_VersionsAndConsumerLimits(t *testing.T) {
 }
 
 func TestQuotas(t *testing.T) {
-	events := stream("E", "a", heard("b", 0), heard("c", 0))
+	events := stream("E", "a", active("b", 0), active("c", 0))
 	events.MaxBytes = 100 // full, which is normal for a stream that evicts
 	bucket := events
 	bucket.Name, bucket.Evicts = "B", false

@@ -1,7 +1,7 @@
-// Package health describes the health of Muster's infrastructure: its replicas (`muster serve`
-// processes), the NATS servers and JetStream storage. Start with [Report], which each replica
-// produces for `muster status` and for its own metrics, and [Assess], which derives the state of
-// the NATS servers from reports. The package does no I/O.
+// Package health describes the health of Muster's infrastructure: its replicas, the NATS servers
+// and JetStream storage. Start with [Report], which each replica produces for `muster status` and
+// for its own metrics, and [Assess], which derives the state of the NATS servers from reports. The
+// package does no I/O.
 //
 // To avoid confusion with Muster replicas, a JetStream replica of a stream is called a copy.
 package health

@@ -52,7 +52,7 @@ func Quotas(streams []Stream, account *jetstream.AccountInfo, maxFileStore int64
 	byServer, tiers := map[string]int64{}, map[int]bool{}
 	for _, s := range streams {
 		for _, p := range s.copies() {
-			byServer[p.Name] += s.Bytes // server p holds one copy (JetStream replica) of this size
+			byServer[p.Name] += s.Bytes // server p holds one copy of this size
 			total += s.Bytes
 		}
 		tiers[len(s.copies())] = true
@@ -73,8 +73,8 @@ func Quotas(streams []Stream, account *jetstream.AccountInfo, maxFileStore int64
 	return append(quotas, Quota{ScopeServer, maxServerBytes, maxFileStore})
 }
 
-// AccountQuota returns the account's quota for streams with the given number of copies (JetStream
-// replicas). Usage and limit both count the bytes of every copy.
+// AccountQuota returns the account's quota for streams with the given number of copies. Usage and
+// limit both count the bytes of every copy.
 func AccountQuota(account *jetstream.AccountInfo, copies int) Quota {
 	name := fmt.Sprint("R", copies)
 	if tier, ok := account.Tiers[name]; ok { // NATS states a tier's limit per copy

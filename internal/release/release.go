@@ -1,6 +1,6 @@
-// Package release detects replicas (`muster serve` processes) that run an older Muster release,
-// from the metadata of their NATS micro services. Older replicas reject or drop newer fields, so
-// operators are warned while releases are mixed. Start with [Older].
+// Package release detects replicas that run an older Muster release, from the metadata of their
+// NATS micro services. Older replicas reject or drop newer fields, so operators are warned while
+// releases are mixed. Start with [Older].
 package release
 
 import (

@@ -1,6 +1,5 @@
 // Package resend repeats NATS requests that get no reply. NATS keeps routing requests to a frozen
-// replica (a `muster serve` process) until it misses several pings. A repeated request may reach
-// another replica instead.
+// replica until it misses several pings. A repeated request may reach another replica instead.
 //
 // Mark a context with [Allow], and pass it to [Request]. Only reads, and changes that carry a request
 // id, are safe to repeat.
@@ -35,8 +34,8 @@ var latencies sync.Map
 
 type latencyKey struct{}
 
-// Allow returns a context under which [Request] repeats requests. kind names a group of requests that
-// take about equally long, usually those of one operation, such as "declare.view".
+// Allow returns a context under which [Request] repeats requests. kind names a group of requests
+// that take about equally long, usually those of one op, such as "declare.view".
 func Allow(ctx context.Context, kind string) context.Context {
 	latency, ok := latencies.Load(kind)
 	if !ok {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestAfter_DoublesUpToTheMost(t *testing.T) {
+func TestAfter_DoublesUpToTheLimit(t *testing.T) {
 	for failures, want := range map[int]time.Duration{
 		-1: time.Second, 0: time.Second, 1: 2 * time.Second, 4: 16 * time.Second, 5: 30 * time.Second, 63: 30 * time.Second, 64: 30 * time.Second,
 		math.MaxInt: 30 * time.Second,

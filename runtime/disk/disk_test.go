@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestLock_EndsWithCloseThoughAChildHasTheFile(t *testing.T) {
+func TestLock_CloseUnlocksWhileAChildHasTheFile(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 {
 		held, err := Lock(dir)

@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// This file elects the holder, the preferred writer among the replicas (`muster serve` processes).
-// The holder makes many extra subscriptions ("shares") to the NATS queue group of each operation
-// (request subject). NATS picks a subscription at random, so the holder receives nearly all writes
+// This file elects the holder, which makes many extra subscriptions ("shares") to the NATS queue
+// group of each op. NATS picks a subscription at random, so the holder receives nearly all writes
 // and replicas rarely conflict over a KV key. Replicas exchange heartbeats. If there is no holder,
 // the live replica with the lowest id takes over.
 
@@ -168,7 +167,7 @@ func (r Replica) Tick(now time.Duration) (Replica, Actions) {
 	if heartbeat != before || now >= r.nextHeartbeat {
 		do.Say, r.nextHeartbeat = &heartbeat, now+peerInterval
 		if r.holds {
-			// This is sooner than Wait, so the next Look sends a heartbeat even if it runs early.
+			// This is sooner than Wait, so the next Tick sends a heartbeat even if it runs early.
 			r.nextHeartbeat = now + holderInterval/2
 		}
 	}
@@ -205,18 +204,17 @@ func (r Replica) heartbeat(now time.Duration) Heartbeat {
 	return s
 }
 
-// FinalHeartbeat returns the final heartbeat, to be sent at shutdown.
+// FinalHeartbeat returns the heartbeat to send at shutdown.
 func (r Replica) FinalHeartbeat() Heartbeat { return Heartbeat{ID: r.id, Bye: true} }
 
-// Actions holds the actions that [Replica.Tick] asks the replica to take.
+// Actions holds what [Replica.Tick] asks the replica to do.
 type Actions struct {
 	Say    *Heartbeat // heartbeat to broadcast, or nil
 	Shares int        // number of extra subscriptions to maintain per operation
 
-	// Helps reports whether the replica should consume triggers, which are requests queued in a
-	// stream. It is true for the holder, and for all replicas while no holder has extra
-	// subscriptions.
+	// Helps reports whether the replica should consume triggers. It is true for the holder, and for
+	// all replicas while no holder has extra subscriptions.
 	Helps bool
 
-	Wait time.Duration // time until the next call to Look
+	Wait time.Duration // time until the next call to Tick
 }

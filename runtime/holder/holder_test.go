@@ -96,9 +96,9 @@ func (w *simulation) checkConverged() string {
 	case len(w.replicas) > 1 && holders != 1, holders > 1: // a lone replica may be the successor of a lost holder
 		return fmt.Sprintf("%d replicas, %d holders", len(w.replicas), holders)
 	case len(w.replicas) > 0 && helpers == 0:
-		return "nobody takes triggers"
+		return "no replica consumes triggers"
 	case holders == 1 && helpers != 1:
-		return fmt.Sprintf("%d take triggers beside the holder", helpers-1)
+		return fmt.Sprintf("%d replicas besides the holder consume triggers", helpers-1)
 	}
 	return ""
 }
@@ -110,12 +110,13 @@ func TestHolder_Alone(t *testing.T) {
 	w.start()
 	w.run(time.Minute)
 	if r := w.replicas[0]; r.do.Shares != 0 || !r.do.Helps {
-		t.Errorf("one that is alone: %+v", r.do)
+		t.Errorf("a lone replica: %+v", r.do)
 	}
 }
 
-// A holder that stops is followed at once, one that is killed within two seconds, and then by one that takes more.
-func TestHolder_IsFollowed(t *testing.T) {
+// A holder that shuts down is replaced immediately. One that is killed is replaced within two
+// seconds, by a successor with more shares.
+func TestHolder_Failover(t *testing.T) {
 	for _, c := range []struct {
 		bye    bool
 		within time.Duration
@@ -130,17 +131,18 @@ func TestHolder_IsFollowed(t *testing.T) {
 		w.run(c.within)
 		i := slices.IndexFunc(w.replicas, func(r *simReplica) bool { return r.do.Shares > 0 })
 		if i < 0 || w.replicas[i].do.Shares != c.shares {
-			t.Fatalf("after a holder has gone (a word was said: %t): %d, %s", c.bye, i, w.checkConverged())
+			t.Fatalf("after the holder exited (graceful: %t): %d, %s", c.bye, i, w.checkConverged())
 		}
 		w.run(orphanTimeout)
 		if got := w.replicas[i].do.Shares; got != baseShares {
-			t.Errorf("what the last one had at the server is gone, and its follower has %d shares", got)
+			t.Errorf("the lost holder's subscriptions have expired, and its successor has %d shares", got)
 		}
 	}
 }
 
-// What comes to a holder that stands still is lost: the only other one takes most of it.
-func TestHolder_StandsStill(t *testing.T) {
+// Requests that are routed to a stalled holder are lost, so the only other replica must draw most
+// of them away.
+func TestHolder_StalledHolderIsReplaced(t *testing.T) {
 	w := &simulation{lose: func() bool { return false }}
 	w.start()
 	w.start()
@@ -149,7 +151,7 @@ func TestHolder_StandsStill(t *testing.T) {
 	w.replicas[i].frozen = true
 	w.run(holderTimeout + 6*step)
 	if got := w.replicas[1-i].do.Shares; got != takeoverShares {
-		t.Fatalf("the other one has %d shares", got)
+		t.Fatalf("the other replica has %d shares", got)
 	}
 	w.run(time.Minute)
 	w.replicas[i].frozen = false
@@ -158,11 +160,11 @@ func TestHolder_StandsStill(t *testing.T) {
 		t.Errorf("awake: %s %+v", wrong, w.replicas[i].do)
 	}
 	if got := w.replicas[1-i].do.Shares; got != baseShares {
-		t.Errorf("nobody is silent any more, and the holder has %d shares", got)
+		t.Errorf("all replicas have resumed, and the holder has %d shares", got)
 	}
 }
 
-func TestHolder_TakesMoreInACrowd(t *testing.T) {
+func TestHolder_MoreSharesInALargeGroup(t *testing.T) {
 	w := &simulation{lose: func() bool { return false }}
 	for _, want := range []int{0, baseShares, baseShares, largeGroupShares, largeGroupShares} {
 		w.start()
@@ -188,7 +190,7 @@ func TestHolder_Busy(t *testing.T) {
 	w.run(overloadCooldown - 2*step)
 	for _, r := range w.replicas {
 		if r.do.Shares != 0 || !r.do.Helps {
-			t.Errorf("while the holder has too much to do: %+v", r.do)
+			t.Errorf("while the holder is overloaded: %+v", r.do)
 		}
 	}
 	w.run(time.Second)
@@ -197,8 +199,9 @@ func TestHolder_Busy(t *testing.T) {
 	}
 }
 
-// Whatever happened: a while later two or more replicas have one holder, which takes all triggers, and one that is alone takes them too.
-func TestHolder_ThereIsOne(t *testing.T) {
+// After any sequence of faults, two or more replicas converge on one holder, which consumes all
+// triggers. A lone replica consumes them too.
+func TestHolder_ConvergesOnOneHolder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		losses := true
 		w := &simulation{lose: func() bool { return losses && rapid.IntRange(0, 9).Draw(t, "lost") == 0 }}
@@ -240,10 +243,10 @@ func TestHolder_ThereIsOne(t *testing.T) {
 			t.Fatal(wrong)
 		}
 		holder := slices.IndexFunc(w.replicas, func(r *simReplica) bool { return r.do.Shares > 0 })
-		for range orphanTimeout / step { // and it stays
+		for range orphanTimeout / step { // the result is stable
 			w.step()
 			if now := slices.IndexFunc(w.replicas, func(r *simReplica) bool { return r.do.Shares > 0 }); now != holder {
-				t.Fatalf("a holder that is heard was replaced: %d after %d", now, holder)
+				t.Fatalf("a live holder was replaced: %d after %d", now, holder)
 			}
 		}
 	})

@@ -6,7 +6,7 @@ import (
 )
 
 // Background passes, which slow down writers, stay rare when nothing calls Sync.
-func TestDue_PassesInAMinute(t *testing.T) {
+func TestPassDue_PassesPerMinute(t *testing.T) {
 	type writes struct{ perSecond, atRest uint64 }
 	for w, want := range map[writes]int{{0, 0}: 0, {10, 0}: 20, {2000, 0}: 2, {2000, 2000}: 20, {50_000, 2000}: 2} {
 		now := Extent{Asked: time.Unix(0, 0)}
@@ -20,7 +20,7 @@ func TestDue_PassesInAMinute(t *testing.T) {
 			}
 		}
 		if passes != want || x.synced != now {
-			t.Errorf("writes %+v: %d passes, want %d; it reaches %v", w, passes, want, x.synced)
+			t.Errorf("writes %+v: %d passes, want %d; synced to %v", w, passes, want, x.synced)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // Source is a bucket that can be read in sequence order. It is an optional extension of
-// [store.Log], Muster's interface to a KV bucket: without it, every pass reads every key.
+// [store.Log]: without it, every pass reads every key.
 type Source interface {
 	// Extent requests the bucket's current state from the stream leader. If count is true it also
 	// fills in [Extent.Keys], which costs the server time for every key.
@@ -40,7 +40,7 @@ type Extent struct {
 	Last     uint64 // last sequence
 	Messages uint64
 	Bytes    uint64
-	Subjects int       // keys, plus internal entries such as the records that deduplicate retried requests
+	Subjects int       // keys, plus internal entries such as idempotency records
 	Keys     int       // keys, including those with a delete marker; set only if counting was requested
 	Asked    time.Time // when the request was sent
 }

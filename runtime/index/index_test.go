@@ -127,18 +127,18 @@ func (r *fixture) check(after string) {
 	<-r.js.PublishAsyncComplete()
 	natstest.Eventually(r, limit, "a pass succeeds", func() bool { return r.index.Sync(r.Context()) == nil })
 	if d := cmp.Diff(r.want, r.indexed); d != "" {
-		r.Fatalf("after %s: stored (-), known (+):\n%s", after, d)
+		r.Fatalf("after %s: stored (-), indexed (+):\n%s", after, d)
 	}
 }
 
-func TestSync_KnowsWhatIsStored(t *testing.T) {
+func TestSync_MatchesTheBucket(t *testing.T) {
 	for name, c := range map[string]struct {
 		bucket spec.BucketSpec
 		spoil  func([]wire.Revision) ([]wire.Revision, error)
 	}{
 		"with a history":         {bucket: spec.Labels},
 		"without one":            {bucket: spec.Reported},
-		"scans break off":        {spec.Labels, func(b []wire.Revision) ([]wire.Revision, error) { return b[:len(b)/2], errors.New("cut") }},
+		"scans are interrupted":  {spec.Labels, func(b []wire.Revision) ([]wire.Revision, error) { return b[:len(b)/2], errors.New("cut") }},
 		"a follower lags behind": {spec.Labels, func(b []wire.Revision) ([]wire.Revision, error) { return b[:len(b)/2], nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -177,7 +177,7 @@ func TestSync_KnowsWhatIsStored(t *testing.T) {
 	}
 }
 
-func TestSync_CostsTheFewerOfChangesAndKeys(t *testing.T) {
+func TestSync_ReadsChangesOrKeysWhicheverAreFewer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newFixture(t, natstest.StartOne(t), spec.Labels) // a follower's lag would be counted
 		for _, c := range []struct {
@@ -195,7 +195,7 @@ func TestSync_CostsTheFewerOfChangesAndKeys(t *testing.T) {
 			r.put(c.writes, c.key)
 			r.check(c.what)
 			if scanned, asked := r.bucket.scanned.Swap(0), r.bucket.singleReads.Swap(0); scanned != c.scanned || asked != c.asked {
-				t.Errorf("%s: %d revisions scanned and %d asked for, want %d and %d", c.what, scanned, asked, c.scanned, c.asked)
+				t.Errorf("%s: %d revisions scanned and %d read singly, want %d and %d", c.what, scanned, asked, c.scanned, c.asked)
 			}
 		}
 		if e, err := r.bucket.Extent(t.Context(), true); err != nil || e.Keys != 600 {
@@ -205,13 +205,13 @@ func TestSync_CostsTheFewerOfChangesAndKeys(t *testing.T) {
 }
 
 // After the loss, the same revision numbers belong to different writes.
-func TestSync_AfterTheServerLostItsEnd(t *testing.T) {
+func TestSync_AfterTheServerLostRecentWrites(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		r := newFixture(t, natstest.StartOne(t), spec.Labels) // three would not lose it
+		r := newFixture(t, natstest.StartOne(t), spec.Labels) // a cluster would not lose the writes
 		r.put(50, distinctKeys)
 		kept, back := maps.Clone(r.want), r.node.Keep()
 		r.put(20, func(i int) int { return 40 + i })
-		r.check("what will be lost")
+		r.check("the writes that will be lost")
 		back(func() {})
 		r.want = kept
 		r.connect()
@@ -220,23 +220,23 @@ func TestSync_AfterTheServerLostItsEnd(t *testing.T) {
 	})
 }
 
-func TestRun_CatchesUpUnasked(t *testing.T) {
+func TestRun_CatchesUpWithoutSync(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newFixture(t, natstest.Start(t), spec.Reported)
 		go r.index.Run(t.Context())
 		r.put(3, distinctKeys)
 		written := time.Now()
-		natstest.Eventually(t, limit, "it knows of now", func() bool {
+		natstest.Eventually(t, limit, "the index is current", func() bool {
 			asOf, _ := r.index.AsOf()
 			return asOf.After(written)
 		})
 		if !maps.Equal(r.indexed, r.want) {
-			t.Errorf("it knows %v", r.indexed)
+			t.Errorf("indexed: %v", r.indexed)
 		}
 	})
 }
 
-func TestSync_TakesUpAScanThatBrokeOff(t *testing.T) {
+func TestSync_ResumesAnInterruptedScan(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		const keys = 600
 		r := newFixture(t, natstest.Start(t), spec.Reported)
@@ -248,9 +248,9 @@ func TestSync_TakesUpAScanThatBrokeOff(t *testing.T) {
 			return nil, errors.New("cut")
 		}
 		r.bucket.scanned.Store(0)
-		r.check("a scan that broke off")
+		r.check("an interrupted scan")
 		if r.bucket.scanned.Load() == 0 {
-			t.Error("all revisions were asked for one by one")
+			t.Error("all revisions were read one by one")
 		}
 	})
 }

@@ -12,8 +12,7 @@ import (
 	"muster/wire"
 )
 
-// Tuning of a pass, which is one catch-up with the KV bucket. A scan reads revisions in bulk
-// through a temporary consumer.
+// Tuning of a pass. A scan reads revisions in bulk through a temporary consumer.
 const (
 	scanThreshold = 32 // up to this many revisions, single reads are faster than setting up a scan
 	parallelReads = 32 // concurrent requests when reading key by key
@@ -33,10 +32,6 @@ const (
 // syncer runs the catch-up passes of an [Index]. To "report" a revision is to pass it to onChange.
 // The syncer tracks the last reported revision of every key in a KV bucket, and picks the cheapest
 // way to find the keys that have changed.
-//
-// An Extent is the state of the bucket's stream: its Last sequence, its numbers of Messages and
-// Subjects, and its Era. The era changes whenever the bucket may have been recreated or have lost
-// its newest revisions. "The leader" is the NATS server that leads that stream.
 type syncer struct {
 	log      store.Log // the bucket
 	source   Source    // reads the bucket in sequence order; nil if log cannot, and every pass then reads every key

@@ -53,8 +53,8 @@ func (a *Account) Poll() {
 	}
 }
 
-// eventSource returns the state of a bucket as a source of the events stream, which copies the
-// bucket's writes. It returns nil if this process does not use the bucket.
+// eventSource returns the state of a bucket as a source of the events stream. It returns nil if
+// this process does not use the bucket.
 func (a *Account) eventSource(name string) *events.Source {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -91,8 +91,8 @@ func getOrStart[H interface{ monitor() }](a *Account, handles map[string]H, name
 	return h
 }
 
-// Use records how a function (a Muster service) uses a bucket, and waits until the bucket has been
-// polled once. A nil result does not mean that the bucket is usable.
+// Use records how a function uses a bucket, and waits until the bucket has been polled once. A nil
+// result does not mean that the bucket is usable.
 func (a *Account) Use(ctx context.Context, use spec.Use) error {
 	k := a.Bucket(use.Bucket)
 	if use.Writes {
@@ -124,7 +124,7 @@ func (a *Account) logChange(kind, name string, old, current condition) {
 	switch {
 	case a.link.Closing.Err() != nil: // the poll was interrupted by shutdown, so its result is meaningless
 		return
-	case a.link.LogIfOutdated(current.err): // the NATS server is too old; TellsOutdated logs that once, instead of per bucket or stream
+	case a.link.LogIfOutdated(current.err): // the NATS server is too old; logged once, not per bucket or stream
 	case current.err != nil && (old.err == nil || old.err.Details["reason"] != current.err.Details["reason"]):
 		a.link.Log.Warn(kind+" unusable", kind, name, "reason", current.err.Details["reason"], "cause", current.err) //nolint:sloglint // kind is one of two constants
 	case current.err == nil && old.err != nil:

@@ -31,15 +31,14 @@ const (
 
 // Bucket is this process's handle on a JetStream KV bucket. It periodically requests the info of
 // the bucket's stream (a poll) to find out whether the bucket is usable. It can create a missing
-// stream (see poll), but never changes the settings of an existing one. It implements [store.Log],
-// the storage interface behind Muster's compare-and-set store.
+// stream (see poll), but never changes the settings of an existing one. It implements [store.Log].
 type Bucket struct {
 	account *Account // owns all buckets of this process and the NATS connection (link)
 	spec    spec.BucketSpec
 	stream  string                    // name of the bucket's stream
 	state   *link.Poller[bucketState] // background poller; holds the result of the latest poll
 	polled  chan struct{}             // closed after the first poll
-	events  *events.Source            // ensures that each revision is copied to the events stream, Muster's change log
+	events  *events.Source            // ensures that each revision is copied to the events stream
 
 	invalidations atomic.Uint64 // incremented to invalidate all cached reads; part of Epoch
 	fullLoggedAt  atomic.Int64  // when exhausted JetStream storage was last logged, in Unix nanoseconds
@@ -52,9 +51,9 @@ type Bucket struct {
 	// after a feed that was too costly, counts down the calls of startFeed until the next one
 	// starts
 	feedSkips       atomic.Int64
-	declared        atomic.Bool // a service has declared its use of this bucket with Account.Use
+	declared        atomic.Bool // a function has declared its use of this bucket with Account.Use
 	owned           atomic.Bool // a function of this process writes to the bucket
-	usesCachedReads atomic.Bool // at least one such service caches reads (spec.Use.Views), and so needs a feed
+	usesCachedReads atomic.Bool // at least one such function caches reads (spec.Use.Views), and so needs a feed
 }
 
 // bucketState is the result of one poll. It is immutable once published.
@@ -84,8 +83,7 @@ func newBucket(a *Account, spec spec.BucketSpec) *Bucket {
 // Look triggers an immediate poll of the bucket. It does not wait for the result.
 func (k *Bucket) Look() { k.state.Poll() }
 
-// monitor polls the bucket until the connection closes. Tend calls poll in a loop and publishes each
-// result; its callback returns the pause before the next poll.
+// monitor polls the bucket until the connection closes.
 func (k *Bucket) monitor() {
 	markPolled := sync.OnceFunc(func() { close(k.polled) })
 	k.state.Run(k.account.link.Closing, k.poll, func(old, current *bucketState) time.Duration {
@@ -105,8 +103,8 @@ func (k *Bucket) monitor() {
 }
 
 // poll requests the stream's info and returns the bucket's new state. It creates a missing stream,
-// unless this process has seen the bucket before. Buckets of leases (expiring keys) are recreated
-// even then, because the keys' owners soon write them again.
+// unless this process has seen the bucket before. Buckets of leases are recreated even then,
+// because the keys' owners soon write them again.
 func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 	ctx, cancel := context.WithTimeout(parent, k.account.link.Timeout())
 	defer cancel()
@@ -143,7 +141,6 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 		} else if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it concurrently
 			info, err = k.info(ctx)
 		}
-		// Refused reports whether the server has denied a publish to the subject since start.
 		if err != nil && k.account.link.DeniedPublish(wire.APIStreamCreate(k.stream), start) {
 			state.err = k.errMissing("this process cannot create it: no permission to publish to " + wire.APIStreamCreate(k.stream))
 			state.denied = true
@@ -296,8 +293,8 @@ func (k *Bucket) requestError(err error, subject string, start time.Time) error 
 	return fmt.Errorf("request %s: %w", subject, err)
 }
 
-// Store returns a compare-and-set store for the records (values of type D) in a bucket. The
-// bucket's spec should have Record set, which makes the bucket retain each key's earlier values.
+// Store returns a compare-and-set store for the records of type D in a bucket. The bucket's spec
+// should have Record set, which makes the bucket retain each key's earlier values.
 func Store[D any](k *Bucket, codec store.Codec[D]) *store.Store[D] {
 	return store.New(store.Log(k), codec, store.Config{EventType: k.spec.EventType})
 }

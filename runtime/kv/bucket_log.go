@@ -21,8 +21,7 @@ import (
 	"muster/wire"
 )
 
-// This file implements store.Log, the interface through which package store reads and writes
-// records, on a Bucket: reads from the stream leader, and compare-and-set writes.
+// This file implements store.Log on a Bucket: reads from the stream leader, and compare-and-set writes.
 //
 // The events stream sources some buckets, so that each of their revisions becomes an event. It
 // copies only sequences above the last one that it copied. A bucket is "aligned" if its next write
@@ -266,7 +265,7 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 		switch server.RejectionOf(api) {
 		case server.Conflict:
 			return &store.Conflict{Found: server.SequenceIn(api.Description)}
-		case server.Transient: // a transient rejection
+		case server.Transient:
 			if api.Code == tooManyRequests {
 				return overloadError{err}
 			}
@@ -290,17 +289,17 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 				full.With("outcome", wire.Unknown)
 			}
 			return full
-		case server.Unexpected: // an unexpected rejection
+		case server.Unexpected:
 		}
 		return fmt.Errorf("write to %s: %w", subject, wire.AsError(err))
 	}
-	// These errors, and a denied publish (Refused), prove that nothing was stored.
+	// These errors, and a denied publish, prove that nothing was stored.
 	switch {
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, nats.ErrMaxPayload), errors.Is(err, nats.ErrConnectionClosed),
 		errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrReconnectBufExceeded), k.account.link.DeniedPublish(subject, start):
 		return k.requestError(err, subject, start)
 	}
-	k.Look() // the bucket may have become unavailable, so poll its state now
+	k.Look() // the bucket may have become unavailable
 	return fmt.Errorf("%w: %w", store.ErrUnacknowledged, err)
 }
 

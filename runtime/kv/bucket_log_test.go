@@ -12,7 +12,7 @@ import (
 )
 
 // A revision has a message ID if either the bucket or the events stream can change its leader.
-func TestMessage_HasAnIdWhereAnotherLeaderMayRepeatIt(t *testing.T) {
+func TestMessage_HasAnIDIfALeaderChangeCanDuplicateIt(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		spec   spec.BucketSpec
@@ -20,12 +20,12 @@ func TestMessage_HasAnIdWhereAnotherLeaderMayRepeatIt(t *testing.T) {
 		copied bool
 		id     string
 	}{
-		"all have one copy":      {spec.Wanted, 1, false, ""},
-		"the bucket has three":   {spec.Wanted, 3, false, "w1"},
-		"only the events do":     {spec.Wanted, 1, true, "w1"},
-		"both have":              {spec.Wanted, 3, true, "w1"},
-		"what becomes no event":  {spec.Backends, 3, true, ""},
-		"nor do network configs": {spec.Networks, 3, true, ""},
+		"nothing is replicated":          {spec.Wanted, 1, false, ""},
+		"the bucket is replicated":       {spec.Wanted, 3, false, "w1"},
+		"only the events are replicated": {spec.Wanted, 1, true, "w1"},
+		"both have":                      {spec.Wanted, 3, true, "w1"},
+		"a bucket without events":        {spec.Backends, 3, true, ""},
+		"network configs have no events": {spec.Networks, 3, true, ""},
 	} {
 		k := &Bucket{account: &Account{link: &link.Link{}}, spec: c.spec, state: link.NewPoller(&bucketState{replicas: c.copies})}
 		k.account.eventsReplicated.Store(c.copied)
@@ -34,7 +34,7 @@ func TestMessage_HasAnIdWhereAnotherLeaderMayRepeatIt(t *testing.T) {
 			t.Errorf("%s: id %q, want %q", name, got, c.id)
 		}
 		if memo := k.message(store.Entry{Key: "_req.set.h1.a.x"}); memo.Header.Get(jetstream.MsgIDHeader) != "" {
-			t.Errorf("%s: a memo has an id", name)
+			t.Errorf("%s: an idempotency record has an id", name)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // Now follows the server's clock, so a new revision does not look old when the local clock is
 // wrong.
-func TestBucketNow_IsTheServers(t *testing.T) {
+func TestBucketNow_UsesTheServersClock(t *testing.T) {
 	t.Parallel()
 	k := &Bucket{state: link.NewPoller(&bucketState{clockOffset: time.Hour})}
 	if d := time.Until(k.Now()); d < 59*time.Minute || d > time.Hour {

@@ -17,7 +17,7 @@ import (
 )
 
 // This file determines how much storage JetStream has, in order to report quotas and to size the
-// events stream, which holds a copy of the writes to Muster's KV buckets.
+// events stream.
 //
 // NATS reports max_file_store only to the system account. But a standalone server checks whether it
 // can reserve a new stream's max_bytes before it validates the rest of the config, so creating an

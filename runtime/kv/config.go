@@ -13,11 +13,10 @@ import (
 	"muster/wire"
 )
 
-// recordHistory is how many revisions per key a record bucket (one that holds authoritative state)
-// retains. The events stream, which publishes each revision as an event, copies revisions from the
-// bucket, but pauses while it starts or changes its leader. The history must hold all writes to a
-// hot key during such a pause. With unlimited history, clients could not open the bucket's stream
-// as a KV bucket.
+// recordHistory is how many revisions per key a record bucket retains. The events stream copies
+// revisions from the bucket, but pauses while it starts or changes its leader. The history must
+// hold all writes to a hot key during such a pause. With unlimited history, clients could not open
+// the bucket's stream as a KV bucket.
 const recordHistory = store.KeptRevisions
 
 // bucketDuplicates is the duplicate window of a bucket whose revisions become events. It is the
@@ -48,7 +47,7 @@ func bucketConfig(b spec.BucketSpec, replicas int) jetstream.StreamConfig {
 		Replicas:          max(replicas, 1),
 		Duplicates:        2 * time.Minute,
 		DenyDelete:        true,
-		// Other buckets allow no rollups: managed hosts write to them, and a rollup can erase every key.
+		// Other buckets allow no rollups: hives write to them, and a rollup can erase every key.
 		AllowRollup: b.Record || b.Leases,
 		AllowMsgTTL: true,
 		AllowDirect: !b.Record && !b.Leases,
@@ -110,8 +109,8 @@ func streamConfig(s spec.StreamSpec, replicas int) jetstream.StreamConfig {
 	return c
 }
 
-// Topology returns the configurations of all buckets and streams that the given functions (Muster
-// services) create, sorted by stream name. replicas is the JetStream replication factor.
+// Topology returns the configurations of all buckets and streams that the given functions create,
+// sorted by stream name. replicas is the JetStream replication factor.
 func Topology(fns []spec.Function, replicas int) []jetstream.StreamConfig {
 	all := map[string]jetstream.StreamConfig{}
 	for _, fn := range fns {

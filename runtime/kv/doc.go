@@ -1,10 +1,9 @@
-// Package kv gives Muster's services access to their JetStream KV buckets and streams. Start with
+// Package kv gives functions access to their JetStream KV buckets and streams. Start with
 // [NewAccount], which hands out the other two types:
 //
 //   - A [Bucket] reads from its stream's leader and writes with compare-and-set. It implements the
 //     storage interfaces of packages store (record updates) and index (in-memory views).
-//   - A [Stream] is a stream that is not a bucket: the events stream, or a queue of triggers
-//     (asynchronous requests).
+//   - A [Stream] is a stream that is not a bucket: the events stream, or a queue of triggers.
 //
 // A background loop requests the stream info of each Bucket and Stream, to learn whether it is
 // usable, and creates a missing one. The exception is a bucket of durable records that this process

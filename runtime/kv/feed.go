@@ -87,8 +87,8 @@ func (k *Bucket) Confirm(done func(unchanged func(key string, rev uint64) bool))
 			done(nil)
 		case !leader.Tip().Continues(position):
 			// The leader is behind the feed. Either it briefly trails the follower that serves the
-			// feed, or the bucket has lost revisions. Look triggers a poll of the bucket's state,
-			// which ends the feed in the second case.
+			// feed, or the bucket has lost revisions. A poll of the bucket's state ends the feed in
+			// the second case.
 			k.Look()
 			done(nil)
 		default:

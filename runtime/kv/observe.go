@@ -30,7 +30,6 @@ func (a *Account) Observe(ctx context.Context) ([]health.Stream, []health.Quota)
 			if s, err := a.link.JS.Stream(ctx, name); err == nil {
 				streams[i] = health.StreamOf(s.CachedInfo())
 			} else if !errors.Is(err, jetstream.ErrStreamNotFound) {
-				// Refuses builds the error that describes a failed JetStream request.
 				streams[i] = health.Stream{Name: name, Error: server.AsUnavailable("stream "+name, err).Message}
 			}
 		})

@@ -25,37 +25,37 @@ func TestRemovals(t *testing.T) {
 	r.record("k", 302, false)
 	explain(301, 302, false, 1) // one was lost: k may be full
 	if r.markFull("k", 301, 301) {
-		t.Fatal("an overtaken answer counts")
+		t.Fatal("markFull accepted outdated stream info")
 	}
 	r.record("k", 303, false)
 	if !r.markFull("k", 301, 303) {
-		t.Fatal("an answer does not count")
+		t.Fatal("markFull rejected current stream info")
 	}
-	explain(301, 303, true, 0) // begun there
+	explain(301, 303, true, 0) // the accounting restarted here
 	r.record("k", 304, false)
 	explain(301, 304, true, 0)
-	explain(301, 303, true, 0) // overtaken
+	explain(301, 303, true, 0) // outdated stream info
 	r.record("k", 305, false)
 	r.record("other", 306, false)
-	explain(302, 306, true, 0)  // two came, one was pushed out
-	explain(301, 306, false, 0) // a purge: of k perhaps, so it is not known any more
+	explain(302, 306, true, 0)  // two writes, one eviction
+	explain(301, 306, false, 0) // a purge, possibly of k, which stops counting as full
 	r.record("k", 307, false)
 	explain(302, 307, true, 0)
 	r.record("k", 308, false)
 	explain(302, 308, false, 1)
 	r.markFull("k", 302, 308)
-	r.record("k", 309, true) // k's purge removes its others
+	r.record("k", 309, true) // k's purge removes its earlier revisions
 	r.record("k", 310, false)
 	explain(304, 310, true, 0)
 }
 
 // For any sequence of operations, a removal that produced no message is never reported as
 // explained.
-func TestRemovals_NothingIsOverlooked(t *testing.T) {
+func TestRemovals_SilentRemovalsAreNeverExplained(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const depth = 3
 		held := map[string]uint64{}
-		last, hidden := uint64(0), map[string]bool{} // keys purged without a message, and not heard since
+		last, hidden := uint64(0), map[string]bool{} // keys purged without a message, and not written since
 		messages := func() (n uint64) {
 			for _, c := range held {
 				n += c

@@ -18,10 +18,9 @@ import (
 	"muster/wire"
 )
 
-// This file implements index.Source on a Bucket: the ordered reads with which an index (an
-// in-memory view) catches up on a KV bucket's changes without keeping a watch open. The reads cover
-// the bucket's records, that is, its regular keys (k.spec.Records is their subject filter). k.state
-// holds the state of the bucket's stream, which a background task polls.
+// This file implements index.Source on a Bucket: the ordered reads with which an index catches up
+// on a KV bucket's changes without keeping a watch open. The reads cover only the bucket's records,
+// not its internal keys.
 
 var _ index.Source = (*Bucket)(nil)
 
@@ -146,7 +145,7 @@ func (k *Bucket) Scan(ctx context.Context, after uint64, extent index.Extent, ha
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	result := make(chan error)
-	// Hear starts a goroutine that shutdown cancels and waits for
+	// Shutdown cancels the scan and waits for it.
 	started := k.account.link.StartFeed(func(running context.Context) {
 		defer context.AfterFunc(running, cancel)()
 		// CatchUp calls OnMessage for each message, and the function below after each batch.

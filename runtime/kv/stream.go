@@ -15,9 +15,8 @@ import (
 )
 
 // Stream is this process's handle on one of Muster's streams other than KV buckets. Those are the
-// events stream, which sources KV buckets so that each revision becomes an event, and the queues of
-// triggers (asynchronous requests). Stream polls the stream's info to check that the stream exists
-// and is usable. Unexpected settings are logged, but never changed.
+// events stream and the queues of triggers. Stream polls the stream's info to check that the stream
+// exists and is usable. Unexpected settings are logged, but never changed.
 //
 // A missing stream is created, even if it existed before. Unlike an empty bucket, an empty queue
 // does not misrepresent any state, and the events stream refills from its source buckets.
@@ -66,8 +65,7 @@ func (s *Stream) Usable() error {
 // failed.
 func (s *Stream) Messages() uint64 { return s.state.Load().messages }
 
-// monitor polls the stream until the connection closes. Tend calls poll in a loop and publishes each
-// result; its callback returns the pause before the next poll.
+// monitor polls the stream until the connection closes.
 func (s *Stream) monitor() {
 	s.state.Run(s.account.link.Closing, s.poll, func(old, current *streamState) time.Duration {
 		s.account.logChange("stream", s.spec.Name, old.condition, current.condition)
@@ -122,7 +120,6 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it concurrently
 			got, err = s.account.link.JS.Stream(ctx, s.spec.Name)
 		}
-		// Refused reports whether the server has denied a publish to the subject since start.
 		if err != nil && s.account.link.DeniedPublish(wire.APIStreamCreate(s.spec.Name), start) {
 			state.err = wire.Errorf(wire.Unavailable, "stream %s is missing, and this process is not permitted to create it", s.spec.Name).
 				With("reason", wire.PermissionDenied).Because(err)
@@ -172,7 +169,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 
 // ensureSources checks that the stream's source buckets exist before the stream is created, because
 // NATS retries a missing source at growing intervals of up to two minutes. It checks all sources,
-// even the buckets of services that run in other processes or have not started yet.
+// even the buckets of functions that run in other processes or have not started yet.
 //
 // If create is true, it tries to create missing buckets and returns "". The caller passes false if
 // the stream existed before. Its buckets then existed too, and an empty replacement would hide the

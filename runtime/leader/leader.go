@@ -1,5 +1,5 @@
-// Package leader elects one of several replicas (processes) as leader, using compare-and-set writes
-// to a key with a TTL. Start with [Election.Hold].
+// Package leader elects one of several replicas as leader, using compare-and-set writes to a key
+// with a TTL. Start with [Election.Hold].
 package leader
 
 import (

@@ -13,10 +13,10 @@ import (
 	"muster/wire"
 )
 
-// Register returns a [Keeper], a background lease renewer, that registers the calling program as
-// the backend (service instance) called name in Muster's service registry, "resolve". Until a
-// registration has succeeded, the Keeper takes the name over from any current holder. After that it
-// registers again only if the name is free. The caller must validate the backend and service names.
+// Register returns a [Keeper] that registers the calling program with resolve, as the backend
+// called name. Until a registration has succeeded, the Keeper takes the name over from any current
+// holder. After that it registers again only if the name is free. The caller must validate the
+// backend and service names.
 func Register(nc *nats.Conn, name string, o Options) *Keeper {
 	token := rand.Text() // proves ownership of the lease
 	// All takeover attempts share one request id, so that resolve applies the takeover only once.
@@ -40,9 +40,8 @@ func Register(nc *nats.Conn, name string, o Options) *Keeper {
 	})
 }
 
-// Announce is like [Register] for an agent, which is a process that runs on a hive (a managed
-// host). The lease is identified by the hive and agent names instead of a token. The Keeper
-// therefore continues or ends a lease that was left by an earlier run of the hive's daemon.
+// Announce is like [Register] for an agent. The lease is identified by the hive and agent names instead
+// of a token. The Keeper therefore continues or ends a lease that was left by an earlier run of the hive.
 func Announce(nc *nats.Conn, hive, agent string, o Options) *Keeper {
 	// true: an earlier process may have left a lease
 	return startKeeper(o, true, func(ctx context.Context, r request) error {

@@ -1,6 +1,5 @@
-// Package lease registers a backend (one named instance of a service) with resolve, Muster's
-// service registry, and renews the backend's lease. Start with [Register] for a standalone program,
-// or [Announce] for an agent (a process that Muster supervises on a host). Both return a [Keeper].
+// Package lease registers a backend with resolve, and renews the backend's lease. Start with
+// [Register] for a standalone program, or [Announce] for an agent. Both return a [Keeper].
 //
 // The package guarantees the following:
 //   - A Keeper sends one request at a time, each for the state most recently passed to
@@ -97,9 +96,9 @@ func (k *Keeper) Set(b Backend, serving bool) {
 // has registered successfully for the first time. The Keeper continues to retry regardless.
 func (k *Keeper) Rejected() <-chan error { return k.rejected }
 
-// End deregisters the backend and waits for the Keeper to stop. It gives up on deregistering after
-// endTimeout, but also waits for a running Told or Confirmed callback. An error means that the
-// lease may remain until it expires.
+// End deregisters the backend and waits for the Keeper to stop. It abandons the deregistration
+// after endTimeout, but also waits for a running Told or Confirmed callback. An error means that
+// the lease may remain until it expires.
 func (k *Keeper) End() error {
 	k.update(func(d *desiredState) { d.serving, d.ending = false, true })
 	defer time.AfterFunc(endTimeout, k.stop).Stop()
@@ -133,18 +132,18 @@ func (k *Keeper) run(ctx context.Context, inherits bool) {
 		d := k.desired
 		k.mu.Unlock()
 		if inherits && d.Service != "" { // assume that the previous process left this lease
-			s.stored, inherits = d.Backend, false // stored: the lease that the registry may hold
+			s.stored, inherits = d.Backend, false // stored: the lease that resolve may hold
 		}
 		if !d.serving {
 			d.Backend = Backend{}
 		}
 		s = s.withDesired(d.Backend)
 		status = k.reportStatus(s, status)
-		if !s.converged() { // the registry is not known to match the desired state
+		if !s.converged() { // resolve is not known to match the desired state
 			confirmed = 0
 		} else if confirmed != d.serial && k.Confirmed != nil {
 			confirmed = d.serial
-			k.Confirmed(s.held) // held: the registry has granted the lease
+			k.Confirmed(s.held) // held: resolve has granted the lease
 		}
 		var due <-chan time.Time
 		r, needed := s.next()

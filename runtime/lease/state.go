@@ -14,10 +14,10 @@ const (
 	maxRetryDelay = 2 * time.Second
 )
 
-// Backend is one instance of a service: the service's name and the instance's network address.
+// Backend holds the service and the network address of a backend.
 type Backend struct{ Service, Address string }
 
-// verb is the kind of a request to resolve, Muster's service registry.
+// verb is the kind of a request to resolve.
 type verb int
 
 const (
@@ -32,19 +32,16 @@ type request struct {
 	Backend
 }
 
-// state is the state machine of a [Keeper], which registers one backend in the registry and renews
-// that registration, called a lease. The backend has a name, under which only one Keeper per
-// service can hold a lease. The methods are pure: they return a new state or a decision and perform
-// no I/O.
+// state is the state machine of a [Keeper]. Only one Keeper per service can hold a lease under a
+// backend's name. The methods are pure: they return a new state or a decision and perform no I/O.
 type state struct {
 	renewInterval time.Duration // time between renewals
 	// mayTakeOver makes a registration use takeOver instead of claim. It is true until a
-	// registration has succeeded. It is always false if a host daemon registers the backend for a
-	// workload.
+	// registration has succeeded. It is always false if a hive registers the backend for an agent.
 	mayTakeOver bool
 
 	desired  Backend   // the backend to register; zero means none
-	stored   Backend   // the backend for which the registry may hold this Keeper's lease; zero if it certainly holds none
+	stored   Backend   // the backend for which resolve may hold this Keeper's lease; zero if it certainly holds none
 	held     bool      // the lease for stored was granted, and no later result has put that in question
 	due      time.Time // earliest time for the next request
 	failures int       // consecutive transient failures, for the backoff
@@ -60,8 +57,8 @@ func (s state) withDesired(b Backend) state {
 	return s
 }
 
-// converged reports whether the registry is known to hold exactly the desired lease, or no lease if
-// none is desired.
+// converged reports whether resolve is known to hold exactly the desired lease, or no lease if none
+// is desired.
 func (s state) converged() bool {
 	return s.problem == nil && s.stored == s.desired && (s.held || s.desired == Backend{})
 }

@@ -10,8 +10,8 @@ import (
 	"muster/wire"
 )
 
-// fakeRegistry models the service registry. held maps each service to the holder of the backend's
-// name: one of our addresses, or rival.
+// fakeRegistry models resolve. held maps each service to the holder of the backend's name: one of
+// our addresses, or rival.
 type fakeRegistry struct {
 	held     map[string]string
 	tookOver bool // a repeated takeover is a no-op, because it has the same request id
@@ -35,8 +35,9 @@ func (n *fakeRegistry) do(r request) error {
 	return nil
 }
 
-// Whatever is wished, lost, expired or taken, in any order: once it is calm, what is stored is what is wanted, and nothing else.
-func TestState_ComesToWhatIsWanted(t *testing.T) {
+// After any sequence of desired states, lost messages, expiries and takeovers, the stored leases
+// converge on exactly the desired one.
+func TestState_ConvergesOnTheDesiredLease(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, n, now := state{renewInterval: time.Second, mayTakeOver: rapid.Bool().Draw(t, "program")}, fakeRegistry{held: map[string]string{}}, time.Unix(0, 0)
 		wishes, granted := []Backend{{}, {"web", "a:1"}, {"web", "b:1"}, {"api", "a:1"}}, !s.mayTakeOver
@@ -50,7 +51,7 @@ func TestState_ComesToWhatIsWanted(t *testing.T) {
 					return
 				}
 				if r.verb == takeOver && granted {
-					t.Fatal("takes the name over after its start")
+					t.Fatal("took the name over after its first registration")
 				}
 				err := way(r)
 				granted = granted || err == nil && r.verb != end
@@ -73,7 +74,7 @@ func TestState_ComesToWhatIsWanted(t *testing.T) {
 		}
 		for service, holder := range n.held {
 			if holder != rival && s.desired != (Backend{service, holder}) {
-				t.Fatalf("%s of %s is left; wanted is %v", holder, service, s.desired)
+				t.Fatalf("%s of %s remains; want %v", holder, service, s.desired)
 			}
 		}
 		if holder := n.held[s.desired.Service]; s.desired != (Backend{}) && (holder == "" || Taken(s.problem) != (holder == rival) || !s.due.After(now)) {

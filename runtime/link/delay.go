@@ -7,7 +7,7 @@ import "time"
 // this process is slow. Every timeout therefore grows with the most recently observed delay.
 
 const (
-	minDelay   = RequestTimeout / 2 // shorter delays are normal and ignored; LookTimeout is the base timeout
+	minDelay   = RequestTimeout / 2 // shorter delays are normal and ignored
 	maxDelay   = 4 * time.Second    // longer delays are capped to this
 	delayGrace = time.Second        // extra lifetime of an observation, to last until the next periodic request
 )

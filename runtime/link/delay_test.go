@@ -18,10 +18,10 @@ func TestDelay(t *testing.T) {
 	}{
 		{"prompt answers", []sample{{0, 299 * ms}}, 0, 0},
 		{"a slow answer", []sample{{0, 800 * ms}}, 1800 * ms, 800 * ms},
-		{"a slow answer is forgotten", []sample{{0, 800 * ms}}, 1801 * ms, 0},
-		{"a prompt answer does not end it", []sample{{0, 800 * ms}, {10 * ms, ms}}, 20 * ms, 800 * ms},
-		{"a shorter one does not replace it", []sample{{0, 2000 * ms}, {10 * ms, 400 * ms}}, 20 * ms, 2000 * ms},
-		{"a shorter one that outlasts it does", []sample{{0, 2000 * ms}, {2900 * ms, 400 * ms}}, 4000 * ms, 400 * ms},
+		{"a delay expires", []sample{{0, 800 * ms}}, 1801 * ms, 0},
+		{"a prompt reply does not end a delay", []sample{{0, 800 * ms}, {10 * ms, ms}}, 20 * ms, 800 * ms},
+		{"a shorter delay does not replace it", []sample{{0, 2000 * ms}, {10 * ms, 400 * ms}}, 20 * ms, 2000 * ms},
+		{"a shorter delay that expires later replaces it", []sample{{0, 2000 * ms}, {2900 * ms, 400 * ms}}, 4000 * ms, 400 * ms},
 		{"a long stall is capped", []sample{{0, time.Hour}}, 0, maxDelay},
 	} {
 		var d delay
@@ -35,8 +35,9 @@ func TestDelay(t *testing.T) {
 	}
 }
 
-// A process that was stalled has not read its answers yet, so their absence says nothing about the server.
-func TestRequester_AStallIsNoTimeout(t *testing.T) {
+// A process that was stalled has not read its replies yet, so their absence is no evidence about
+// the server.
+func TestRequester_StallDoesNotCauseATimeout(t *testing.T) {
 	start := time.Now()
 	r := &Requester{
 		closing: context.Background(), sweptAt: start,

@@ -60,8 +60,8 @@ type Link struct {
 	// watches and queue consumers. They are the first to stop on shutdown; see [Link.StopFeeds].
 	Feeding   context.Context
 	stopFeeds context.CancelFunc
-	feedMu    sync.Mutex     // orders Hear and EndFeeds
-	feeds     sync.WaitGroup // goroutines started by Hear
+	feedMu    sync.Mutex     // orders StartFeed and StopFeeds
+	feeds     sync.WaitGroup // goroutines started by StartFeed
 }
 
 // New returns a link that is not connected yet; call [Link.Dial] next. changed is called on every

@@ -9,8 +9,9 @@ import (
 	"muster/wire"
 )
 
-// Who stops waits until the connection has fewer subscriptions, and a request that comes meanwhile must not add one.
-func TestLink_SubscribesToAnswersFromTheBeginning(t *testing.T) {
+// A graceful shutdown waits for the connection's subscription count to drop, so a request during
+// that wait must not add a subscription.
+func TestLink_SubscribesToRepliesWhenDialing(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := New(slog.New(slog.DiscardHandler), func(bool) {})
 		if err := l.Dial(t.Name(), URL(natstest.Start(t).URL())); err != nil {
@@ -22,7 +23,7 @@ func TestLink_SubscribesToAnswersFromTheBeginning(t *testing.T) {
 			t.Fatal(err)
 		}
 		if now := l.NC.NumSubscriptions(); now != before {
-			t.Errorf("it has %d subscriptions, and had %d before the first request", now, before)
+			t.Errorf("the connection has %d subscriptions, and had %d before the first request", now, before)
 		}
 	})
 }

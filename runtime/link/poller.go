@@ -9,8 +9,8 @@ import (
 	"muster/runtime/pulse"
 )
 
-// Poller is a poller that caches the state S of a server-side resource, such as a stream or a
-// consumer. The poll function may also create the resource if it is missing.
+// Poller polls and caches the state S of a server-side resource, such as a stream or a consumer.
+// The poll function may also create the resource if it is missing.
 type Poller[S any] struct {
 	state atomic.Pointer[S]
 	wake  chan struct{} // requests an immediate poll
@@ -32,8 +32,8 @@ func (t *Poller[S]) Store(s *S) { t.state.Store(s) }
 // Poll requests an immediate poll. It does not block.
 func (t *Poller[S]) Poll() { syncx.Signal(t.wake) }
 
-// minAlignedPause is the shortest pause that Tend passes to pulse.Align. InStep shortens a pause
-// to end on a 250 ms tick shared by all timers, so that an idle process wakes up less often. Pauses
+// minAlignedPause is the shortest pause that Run passes to pulse.Align. Align shortens a pause to
+// end on a 250 ms tick shared by all timers, so that an idle process wakes up less often. Pauses
 // below this limit are retry delays after an error, and must keep their full length.
 const minAlignedPause = 500 * time.Millisecond
 

@@ -16,8 +16,7 @@ import (
 // their callbacks.
 const maxPendingBytes = 256 << 20
 
-// sweepEvery is the interval between timeout checks (sweeps), and therefore the precision of
-// timeouts. LookTimeout is the base timeout of a request.
+// sweepEvery is the interval between timeout checks (sweeps), and therefore the precision of timeouts.
 const sweepEvery = RequestTimeout / 10
 
 // errNoReply means that a request was sent but timed out.
@@ -144,7 +143,7 @@ func (r *Requester) currentDelay(now time.Time) time.Duration {
 // expire marks overdue requests as timed out and later removes them. It is called with r.mu held.
 // It returns the callbacks to run without the lock, and whether any request is still tracked.
 func (r *Requester) expire(now time.Time) (timeouts []func(), remaining bool) {
-	timeout := timeoutAt(r.currentDelay(now)) // LookTimeout plus twice the delay
+	timeout := timeoutAt(r.currentDelay(now)) // RequestTimeout plus twice the delay
 	r.sweptAt = now
 	for id, p := range r.pending {
 		switch age := now.Sub(p.sent); {

@@ -30,7 +30,7 @@ func TestCluster(t *testing.T) {
 	t.Run("routes", func(t *testing.T) {
 		serveEcho(t, Connect(t, c.Node(0).URL()), "echo")
 		far := Connect(t, c.Node(2).URL())
-		Eventually(t, waitTimeout, "the subscription is known on the other side", func() bool {
+		Eventually(t, waitTimeout, "the subscription has reached the other server", func() bool {
 			_, err := far.Request("echo", nil, waitTimeout)
 			return !errors.Is(err, nats.ErrNoResponders)
 		})
@@ -61,11 +61,11 @@ func TestCluster(t *testing.T) {
 			stopped := since()
 			eventuallyPut(t, kv, "k", n.name)
 			written := since()
-			c.WaitReady() // the two that are left
+			c.WaitReady() // the two remaining servers
 			eventuallyHas(t, kv, "k", n.name)
 			n.Up()
 			c.WaitReady()
-			t.Logf("down after %v, written after %v, whole after %v", stopped, written, since())
+			t.Logf("down after %v, written after %v, recovered after %v", stopped, written, since())
 		}
 	})
 }
@@ -91,7 +91,7 @@ func TestCluster_stopsWithoutAMajority(t *testing.T) {
 	ctx, cancel := contextWithTimeout(t, 500*time.Millisecond)
 	defer cancel()
 	if _, err := kv.PutString(ctx, "k", "minority"); err == nil {
-		t.Error("one of three took a write")
+		t.Error("one server of three accepted a write")
 	}
 	for _, n := range others {
 		n.Up()
@@ -116,21 +116,21 @@ func TestCluster_allRestarted(t *testing.T) {
 	eventuallyHas(t, kv, "k", "last")
 }
 
-func TestCluster_jetStreamGoesFromOneNodeAndComesBack(t *testing.T) {
+func TestCluster_jetStreamOutageOnOneNode(t *testing.T) {
 	t.Parallel()
 	c, kv := clusterWithBucket(t)
 	leader := c.StreamLeader("KV_b")
 	began := time.Now()
 	since := func() time.Duration { return time.Since(began).Round(time.Millisecond) }
 	leader.DisableJetStream()
-	t.Logf("gone after %v", since())
+	t.Logf("JetStream disabled after %v", since())
 	eventuallyPut(t, kv, "k", "without it")
 	t.Logf("written after %v", since())
 	if now := c.StreamLeader("KV_b"); now == leader {
 		t.Errorf("%s leads without JetStream", now.name)
 	}
-	c.WaitReady() // the two that have it
-	t.Logf("ready without it after %v", since())
+	c.WaitReady() // the two servers with JetStream
+	t.Logf("ready without the node after %v", since())
 	if got := captureFatal(t, func(tb testing.TB) { leader.t = tb; leader.EnableJetStream() }); !strings.Contains(got, "use Restart") {
 		t.Errorf("enable JetStream in a cluster: %q", got)
 	}

@@ -14,11 +14,11 @@ func TestCluster_otherAccountsAndOptions(t *testing.T) {
 		o.Accounts = []*server.Account{app}
 		o.Users = []*server.User{{Username: "app", Password: "secret", Account: app}}
 		o.Cluster.NoAdvertise = true
-		o.Cluster.Name = "other" // not taken
+		o.Cluster.Name = "other" // ignored
 	}), WithoutJetStream())
 	a := Connect(t, c.Node(0).URL(), nats.UserInfo("app", "secret"))
 	if got := a.DiscoveredServers(); len(got) != 0 {
-		t.Errorf("told of %q", got)
+		t.Errorf("the client discovered %q", got)
 	}
 	if got := c.Node(0).Server().ClusterName(); got != "natstest" {
 		t.Errorf("cluster is %s", got)

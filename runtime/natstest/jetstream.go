@@ -7,9 +7,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// This file turns JetStream off and on in a running test server (a Node), to simulate a JetStream
-// outage during which clients stay connected. n.srv is nil if the server is stopped or runs as a
-// child process.
+// This file turns JetStream off and on in a running test server, to simulate a JetStream outage during
+// which clients stay connected. n.srv is nil if the server is stopped or runs as a child process.
 
 // workerStartupTime is how long a server needs to start its JetStream worker goroutines, on a busy
 // machine with two cores.

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-func TestJetStream_goesAndComes(t *testing.T) {
+func TestJetStream_disableAndEnable(t *testing.T) {
 	FakeTime(t, func(t *testing.T) {
 		n := Start(t)
 		var disconnects atomic.Int32
@@ -44,14 +44,14 @@ func TestJetStream_goesAndComes(t *testing.T) {
 
 		n.DisableJetStream()
 		n.Restart()
-		Eventually(t, waitTimeout, "the client is back", nc.IsConnected)
+		Eventually(t, waitTimeout, "the client has reconnected", nc.IsConnected)
 		eventuallyHas(t, kv, "k", "v")
 	})
 }
 
 // This test is meant for the race detector: toggling JetStream under load must not cause a data
 // race.
-func TestJetStream_goesAndComesUnderLoad(t *testing.T) {
+func TestJetStream_disableAndEnableUnderLoad(t *testing.T) {
 	t.Parallel()
 	n := Start(t)
 	kv := ensureBucket(t, Connect(t, n.URL()), "b", 1)
@@ -66,7 +66,7 @@ func TestJetStream_goesAndComesUnderLoad(t *testing.T) {
 					return
 				default:
 				}
-				// Most fail: what is asked for is not there half of the time.
+				// Most requests fail, because JetStream is disabled half of the time.
 				_, _ = nc.Request("$JS.API.STREAM.INFO.KV_b", nil, time.Millisecond)
 				_, _ = nc.Request("$KV.b.k", []byte("load"), time.Millisecond)
 			}

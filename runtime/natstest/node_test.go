@@ -39,7 +39,7 @@ func TestStart_options(t *testing.T) {
 	n := Start(t, WithoutJetStream(), MaxPayload(4096), With(func(o *server.Options) {
 		seen++
 		o.MaxConn = 1
-		o.Host, o.Port = "0.0.0.0", 4222 // not listened to
+		o.Host, o.Port = "0.0.0.0", 4222 // ignored
 	}))
 	nc := Connect(t, n.URL())
 	if nc.MaxPayload() != 4096 {
@@ -49,7 +49,7 @@ func TestStart_options(t *testing.T) {
 		t.Error("JetStream is on")
 	}
 	if _, err := nats.Connect(n.URL()); err == nil {
-		t.Error("a second connection was taken")
+		t.Error("a second connection was accepted")
 	}
 	if host, _, _ := net.SplitHostPort(n.Server().Addr().String()); host != "127.0.0.1" {
 		t.Errorf("listens on %s", host)
@@ -60,7 +60,7 @@ func TestStart_options(t *testing.T) {
 	}
 }
 
-func TestNodesAtOnce(t *testing.T) {
+func TestConcurrentNodes(t *testing.T) {
 	FakeTime(t, func(t *testing.T) {
 		a, b := Start(t), Start(t)
 		if a.URL() == b.URL() {
@@ -84,7 +84,7 @@ func TestReserve(t *testing.T) {
 		}
 		early := Connect(t, n.URL(), nats.RetryOnFailedConnect(true))
 		n.Up()
-		n.Up() // again is nothing
+		n.Up() // idempotent
 		Eventually(t, waitTimeout, "the early client is connected", early.IsConnected)
 	})
 }
@@ -99,26 +99,26 @@ func TestNode_keepsDataAndAddress(t *testing.T) {
 		put(t, kv, "k", value)
 
 		n.Stop()
-		n.Stop() // again is nothing
+		n.Stop() // idempotent
 		if n.Server() != nil {
 			t.Fatal("a stopped node has a server")
 		}
-		Eventually(t, waitTimeout, "the client sees the server go", func() bool { return !nc.IsConnected() })
+		Eventually(t, waitTimeout, "the client is disconnected", func() bool { return !nc.IsConnected() })
 		if c, err := net.Dial("tcp", strings.TrimPrefix(url, "nats://")); err == nil {
 			c.Close()
-			t.Fatal("somebody listens on a stopped node's port")
+			t.Fatal("a stopped node's port has a listener")
 		}
 
 		n.Up()
 		if n.URL() != url || n.Server() == srv {
 			t.Fatalf("address %s and then %s, same server: %v", url, n.URL(), n.Server() == srv)
 		}
-		Eventually(t, waitTimeout, "the client is back", nc.IsConnected)
+		Eventually(t, waitTimeout, "the client has reconnected", nc.IsConnected)
 		eventuallyHas(t, kv, "k", value)
 	}
 
 	n.Restart()
-	Eventually(t, waitTimeout, "the client is back", nc.IsConnected)
+	Eventually(t, waitTimeout, "the client has reconnected", nc.IsConnected)
 	eventuallyHas(t, kv, "k", "three")
 }
 
@@ -151,7 +151,7 @@ func TestStartConfig(t *testing.T) {
 	}
 
 	n.Restart()
-	Eventually(t, waitTimeout, "the client is back", nc.IsConnected)
+	Eventually(t, waitTimeout, "the client has reconnected", nc.IsConnected)
 	eventuallyHas(t, kv, "k", "v")
 
 	n.DisableJetStream()
@@ -180,7 +180,7 @@ func TestStart_failures(t *testing.T) {
 	}
 	n.t = t
 	other.Close()
-	n.Up() // a failed start is not the end of the node
+	n.Up() // the node can start after a failed start
 	Connect(t, n.URL())
 
 	if got := captureFatal(t, func(t testing.TB) { StartCluster(t, 1) }); got == "" {
@@ -191,7 +191,7 @@ func TestStart_failures(t *testing.T) {
 	}
 }
 
-func TestStreamIsMadeRightAfterTheLastIsDeleted(t *testing.T) {
+func TestCreateStreamRightAfterDeletingTheLast(t *testing.T) {
 	FakeTime(t, func(t *testing.T) {
 		n := Start(t)
 		js, err := jetstream.New(Connect(t, n.URL()))
@@ -209,7 +209,7 @@ func TestStreamIsMadeRightAfterTheLastIsDeleted(t *testing.T) {
 		}
 		n.Restart()
 		if _, err := os.Stat(filepath.Join(n.Store(), "jetstream", "$G", "streams")); err != nil {
-			t.Errorf("the server removes what a new stream needs: %v", err)
+			t.Errorf("the server removed the streams directory: %v", err)
 		}
 	})
 }

@@ -63,7 +63,7 @@ func TestPorts(t *testing.T) {
 		}
 		defer l.Close()
 		if takes(port) {
-			t.Errorf("port %d was given twice", port)
+			t.Errorf("port %d was reserved twice", port)
 		}
 	}
 	other, err := net.Listen("tcp", loopback+":0")
@@ -72,6 +72,6 @@ func TestPorts(t *testing.T) {
 	}
 	defer other.Close()
 	if port := other.Addr().(*net.TCPAddr).Port; takes(port) {
-		t.Errorf("port %d was given with a listener on it", port)
+		t.Errorf("port %d was reserved with a listener on it", port)
 	}
 }

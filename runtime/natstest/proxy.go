@@ -106,8 +106,8 @@ func (p *Proxy) Heal() {
 // Blackhole(false) delivers all delayed messages in order, including those from clients that have
 // since timed out or disconnected.
 //
-// Inside [FakeTime] (a test on a fake clock and an in-memory network), the proxy closes new
-// connections immediately while Blackhole or [Proxy.DropToClient] is on.
+// Inside [FakeTime], the proxy closes new connections immediately while Blackhole or
+// [Proxy.DropToClient] is on.
 func (p *Proxy) Blackhole(on bool) { p.blackhole.set(on) }
 
 // DropToClient(true) discards the messages that the server sends from then on, while client

@@ -61,7 +61,7 @@ func TestProxy_onClientBytesMayStopTheServer(t *testing.T) {
 	p.OnClientBytes(func(b []byte) {
 		if bytes.HasPrefix(b, []byte("PUB $KV.b.k ")) {
 			p.OnClientBytes(nil)
-			p.DropToClient(true) // the answer is perhaps on its way
+			p.DropToClient(true) // the reply may be in flight
 			n.Stop()
 			cancel()
 		}
@@ -71,13 +71,13 @@ func TestProxy_onClientBytesMayStopTheServer(t *testing.T) {
 	}
 	n.Up()
 	p.DropToClient(false)
-	Eventually(t, waitTimeout, "the client is back", func() bool { return nc.FlushTimeout(waitTimeout) == nil })
+	Eventually(t, waitTimeout, "the client has reconnected", func() bool { return nc.FlushTimeout(waitTimeout) == nil })
 	put(t, kv, "k", "again")
 }
 
 // The server applies a write, but the reply is lost. Each kind of fault is repeated many times, to
 // show that the hook never races with the reply.
-func TestProxy_onClientBytesActsBeforeTheAnswer(t *testing.T) {
+func TestProxy_onClientBytesActsBeforeTheReply(t *testing.T) {
 	ways := map[string]func(*Proxy){
 		"drop":      func(p *Proxy) { p.DropToClient(true) },
 		"blackhole": func(p *Proxy) { p.Blackhole(true) },
@@ -98,7 +98,7 @@ func TestProxy_onClientBytesActsBeforeTheAnswer(t *testing.T) {
 						if bytes.HasPrefix(b, []byte("PUB $KV.b.k ")) {
 							p.OnClientBytes(nil)
 							lose(p)
-							time.AfterFunc(20*time.Millisecond, cancel) // the line must not be healed before it was lost
+							time.AfterFunc(20*time.Millisecond, cancel) // the fault must last until the reply is lost
 						}
 					})
 					if _, err := through.PutString(ctx, "k", value); err == nil {
@@ -109,7 +109,7 @@ func TestProxy_onClientBytesActsBeforeTheAnswer(t *testing.T) {
 					p.Blackhole(false)
 					p.DropToClient(false)
 					p.Heal()
-					Eventually(t, waitTimeout, "the client is back", func() bool { return nc.FlushTimeout(waitTimeout) == nil })
+					Eventually(t, waitTimeout, "the client has reconnected", func() bool { return nc.FlushTimeout(waitTimeout) == nil })
 				}
 			})
 		})

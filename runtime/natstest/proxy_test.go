@@ -18,7 +18,7 @@ import (
 // silenceTimeout is how long a test waits to confirm that a message does not arrive.
 const silenceTimeout = 200 * time.Millisecond
 
-func TestProxy_passesOn(t *testing.T) {
+func TestProxy_forwards(t *testing.T) {
 	t.Parallel()
 	n := Start(t)
 	p := StartProxy(t, n.URL())
@@ -29,7 +29,7 @@ func TestProxy_passesOn(t *testing.T) {
 	serveEcho(t, Connect(t, n.URL()), "echo")
 	expectEcho(t, nc, "echo")
 
-	big := bytes.Repeat([]byte("\r\nPUB x 3\r\n"), 90_000) // payloads are not looked into
+	big := bytes.Repeat([]byte("\r\nPUB x 3\r\n"), 90_000) // payloads are not parsed
 	m, err := nc.Request("echo", big, waitTimeout)
 	if err != nil || !bytes.Equal(m.Data, big) {
 		t.Errorf("a big message: %v", err)
@@ -47,7 +47,7 @@ func TestProxy_passesOn(t *testing.T) {
 
 	nc.Close()
 	Eventually(t, waitTimeout, "the proxy forgets a closed connection", func() bool { return p.connCount() == 0 })
-	Eventually(t, waitTimeout, "the server does too", func() bool { return n.Server().NumClients() == 1 })
+	Eventually(t, waitTimeout, "the server forgets the connection", func() bool { return n.Server().NumClients() == 1 })
 }
 
 func (p *Proxy) connCount() int {
@@ -63,7 +63,7 @@ func TestProxy_URL(t *testing.T) {
 			t.Errorf("URL is %s", p.URL())
 		}
 		if _, err := network.ConnectNATS(p.URL()); err == nil {
-			t.Error("connected to nobody")
+			t.Error("connected without a server")
 		}
 	})
 }
@@ -74,9 +74,9 @@ func TestProxy_serverRestarts(t *testing.T) {
 		p := StartProxy(t, n.URL())
 		nc := Connect(t, p.URL())
 		n.Stop()
-		Eventually(t, waitTimeout, "the client sees the server go", func() bool { return !nc.IsConnected() })
+		Eventually(t, waitTimeout, "the client is disconnected", func() bool { return !nc.IsConnected() })
 		n.Up()
-		Eventually(t, waitTimeout, "the client is back", nc.IsConnected)
+		Eventually(t, waitTimeout, "the client has reconnected", nc.IsConnected)
 	})
 }
 
@@ -91,9 +91,9 @@ func TestProxy_cut(t *testing.T) {
 		nats.ReconnectHandler(func(*nats.Conn) { back.Add(1) }))
 	for i := range int32(3) {
 		p.Cut()
-		p.Cut() // again is nothing
+		p.Cut() // idempotent
 		Eventually(t, waitTimeout, "the client sees the cut", func() bool { return lost.Load() == i+1 && !nc.IsConnected() })
-		Eventually(t, waitTimeout, "a cut proxy takes no connections", func() bool { // a process that starts holds its listener for a moment
+		Eventually(t, waitTimeout, "a cut proxy accepts no connections", func() bool { // a starting child process briefly holds the listener
 			c, err := net.Dial("tcp", p.addr)
 			if err == nil {
 				c.Close()
@@ -102,7 +102,7 @@ func TestProxy_cut(t *testing.T) {
 		})
 		p.Heal()
 		p.Heal()
-		Eventually(t, waitTimeout, "the client is back", func() bool { return back.Load() == i+1 && nc.IsConnected() })
+		Eventually(t, waitTimeout, "the client has reconnected", func() bool { return back.Load() == i+1 && nc.IsConnected() })
 		expectEcho(t, nc, "echo")
 	}
 }
@@ -132,7 +132,7 @@ func TestProxy_blackhole(t *testing.T) {
 		}
 		flush(t, direct)
 		if err := nc.FlushTimeout(silenceTimeout); !errors.Is(err, nats.ErrTimeout) {
-			t.Errorf("a ping into the hole: %v", err)
+			t.Errorf("a ping into the blackhole: %v", err)
 		}
 		if m, err := atServer.NextMsg(silenceTimeout); err == nil {
 			t.Errorf("%q reached the server", m.Data)
@@ -141,7 +141,7 @@ func TestProxy_blackhole(t *testing.T) {
 			t.Errorf("%q reached the client", m.Data)
 		}
 		if _, err := network.ConnectNATS(p.URL(), nats.Timeout(silenceTimeout)); err == nil {
-			t.Error("connected through the hole")
+			t.Error("connected through the blackhole")
 		}
 		if !nc.IsConnected() {
 			t.Fatal("the connection was closed")
@@ -156,11 +156,11 @@ func TestProxy_blackhole(t *testing.T) {
 			}
 		}
 
-		// What a client sent that gave up meanwhile arrives, late.
+		// Messages from a client that has disconnected in the meantime arrive late.
 		p.Blackhole(true)
 		publish(t, nc, "up", "last words")
 		if err := nc.FlushTimeout(silenceTimeout); err == nil {
-			t.Error("a ping through the hole")
+			t.Error("a ping through the blackhole")
 		}
 		nc.Close()
 		p.Blackhole(false)
@@ -168,13 +168,13 @@ func TestProxy_blackhole(t *testing.T) {
 			t.Errorf("from a closed client: %v, %v", m, err)
 		}
 
-		// A cut frees what is held.
+		// A cut releases the blocked connections.
 		held := Connect(t, p.URL())
 		p.Blackhole(true)
 		publish(t, held, "up", "")
 		p.Cut()
 		Eventually(t, waitTimeout, "the client sees the cut", func() bool { return !held.IsConnected() })
-		Eventually(t, waitTimeout, "all links are gone", func() bool { return p.connCount() == 0 })
+		Eventually(t, waitTimeout, "all connections are closed", func() bool { return p.connCount() == 0 })
 	})
 }
 
@@ -195,7 +195,7 @@ func TestProxy_dropToClient(t *testing.T) {
 		publish(t, direct, "down", "lost")
 		flush(t, direct)
 		if _, err := nc.Request("echo", []byte("lost"), silenceTimeout); err == nil {
-			t.Error("an answer arrived")
+			t.Error("a reply arrived")
 		}
 		p.DropToClient(false)
 		publish(t, direct, "down", "kept")
@@ -213,12 +213,12 @@ func TestProxy_dropToClient(t *testing.T) {
 		nc = Connect(t, p.URL(),
 			nats.PingInterval(silenceTimeout), nats.MaxPingsOutstanding(2), nats.Timeout(silenceTimeout), nats.RetryOnFailedConnect(true),
 			nats.ReconnectHandler(func(*nats.Conn) { reconnects.Add(1) }))
-		Eventually(t, waitTimeout, "the client is there", nc.IsConnected)
+		Eventually(t, waitTimeout, "the client is connected", nc.IsConnected)
 		p.DropToClient(true)
-		Eventually(t, waitTimeout, "the client finds the line dead", func() bool { return !nc.IsConnected() })
+		Eventually(t, waitTimeout, "the client detects the dead connection", func() bool { return !nc.IsConnected() })
 		p.DropToClient(false)
-		Eventually(t, waitTimeout, "the client is back", func() bool { return nc.IsConnected() && reconnects.Load() > 0 })
-		Eventually(t, waitTimeout, "it is answered", func() bool {
+		Eventually(t, waitTimeout, "the client has reconnected", func() bool { return nc.IsConnected() && reconnects.Load() > 0 })
+		Eventually(t, waitTimeout, "a request gets a reply", func() bool {
 			m, err := nc.Request("echo", []byte("hello"), time.Second)
 			return err == nil && string(m.Data) == "hello"
 		})
@@ -230,16 +230,16 @@ func TestProxy_dropHidesThatTheServerIsGone(t *testing.T) {
 		n := Start(t)
 		p := StartProxy(t, n.URL())
 		gone := make(chan struct{})
-		tell := sync.OnceFunc(func() { close(gone) }) // closing the connection tells it once more
-		nc := Connect(t, p.URL(), nats.DisconnectErrHandler(func(*nats.Conn, error) { tell() }))
+		signalGone := sync.OnceFunc(func() { close(gone) }) // closing the connection calls the handler again
+		nc := Connect(t, p.URL(), nats.DisconnectErrHandler(func(*nats.Conn, error) { signalGone() }))
 		p.DropToClient(true)
 		n.Stop()
 		select {
 		case <-gone:
-			t.Error("the client was told")
+			t.Error("the client noticed the disconnect")
 		case <-time.After(silenceTimeout):
 		}
 		p.DropToClient(false)
-		Eventually(t, waitTimeout, "the client sees the server go", func() bool { return !nc.IsConnected() })
+		Eventually(t, waitTimeout, "the client is disconnected", func() bool { return !nc.IsConnected() })
 	})
 }

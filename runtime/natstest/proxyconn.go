@@ -12,10 +12,9 @@ import (
 	"muster/internal/network"
 )
 
-// proxyConn is one client's connection through a [Proxy], the fault-injecting proxy in front of a
-// NATS server. One goroutine per direction forwards whole protocol messages and applies the faults
-// that the test has turned on. The two goroutines exit independently, so data that one side sent
-// before closing its connection is still delivered.
+// proxyConn is one client's connection through a [Proxy]. One goroutine per direction forwards
+// whole protocol messages and applies the faults that the test has turned on. The two goroutines
+// exit independently, so data that one side sent before closing its connection is still delivered.
 type proxyConn struct {
 	proxy  *Proxy
 	client net.Conn

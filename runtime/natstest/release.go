@@ -51,9 +51,8 @@ func StartRelease(t testing.TB, release string, opts ...Option) *Node {
 	return n
 }
 
-// defaultRelease is the release that [Start], [StartOne] and [Reserve], the ordinary constructors
-// of a test server ([Node]), use for a single server. If it is empty, they use the server that is
-// compiled into the test binary.
+// defaultRelease is the release that [Start], [StartOne] and [Reserve] use for a single server. If
+// it is empty, they use the server that is compiled into the test binary.
 var defaultRelease = os.Getenv("NATSTEST_RELEASE")
 
 // Become sets the nats-server release that the node runs from its next start on. The stored data is

@@ -23,7 +23,7 @@ func TestStartRelease(t *testing.T) {
 			}))
 			nc := Connect(t, n.URL())
 			if got := nc.ConnectedServerVersion(); !strings.HasPrefix(got, release) {
-				t.Errorf("it is a %s", got)
+				t.Errorf("the server's version is %s", got)
 			}
 			if nc.MaxPayload() != 8192 {
 				t.Errorf("max payload is %d", nc.MaxPayload())
@@ -38,7 +38,7 @@ func TestStartRelease(t *testing.T) {
 			n.Up()
 			eventuallyHas(t, kv, "k", "w")
 			if got := nc.ConnectedServerVersion(); !strings.HasPrefix(got, "2.15") {
-				t.Errorf("it became a %s", got)
+				t.Errorf("the version after the restart is %s", got)
 			}
 			refused := make(chan error, 1)
 			some := Connect(t, n.URL(), nats.UserInfo("some", "$ecret"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {

@@ -11,9 +11,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// serverCount is the number of NATS servers behind the [Node] (a test's handle on its server or
-// cluster) that [Start] and [Reserve] return. NATSTEST_SERVERS sets it for the whole test run, so
-// that the same tests run unchanged against a single server and against a cluster.
+// serverCount is the number of NATS servers behind the [Node] that [Start] and [Reserve] return.
+// NATSTEST_SERVERS sets it for the whole test run, so that the same tests run unchanged against a
+// single server and against a cluster.
 var serverCount = serverCountFromEnv()
 
 func serverCountFromEnv() int {

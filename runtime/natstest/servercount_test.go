@@ -11,8 +11,8 @@ import (
 
 // With serverCount set to 3, the Node that Reserve returns is a cluster that behaves like one
 // server.
-func TestSeveral(t *testing.T) {
-	serverCount = 3 // before others run beside this one
+func TestClusterAsOneNode(t *testing.T) {
+	serverCount = 3 // set before parallel tests start
 	n := Reserve(t)
 	serverCount = 1
 	t.Parallel()
@@ -31,7 +31,7 @@ func TestSeveral(t *testing.T) {
 
 	nc := Connect(t, p.URL())
 	if others := nc.DiscoveredServers(); len(others) != 0 {
-		t.Errorf("a client is told of %q", others)
+		t.Errorf("a client discovered %q", others)
 	}
 	kv := ensureBucket(t, nc, "b", Copies(p.URL(), 1))
 	eventuallyPut(t, kv, "k", "v")
@@ -41,16 +41,16 @@ func TestSeveral(t *testing.T) {
 			t.Errorf("%s has JetStream", member.name)
 		}
 	}
-	n.EnableJetStream() // restarts them
+	n.EnableJetStream() // restarts the members
 	eventuallyHas(t, kv, "k", "v")
 	n.Stop()
-	Eventually(t, waitTimeout, "the client sees them go", func() bool { return !nc.IsConnected() })
+	Eventually(t, waitTimeout, "the client is disconnected", func() bool { return !nc.IsConnected() })
 	for _, member := range n.cluster.nodes {
 		if member.Server() != nil {
 			t.Errorf("%s is up", member.name)
 		}
 	}
 	if _, err := nats.Connect(n.URL()); err == nil {
-		t.Error("connected to nobody")
+		t.Error("connected without a server")
 	}
 }

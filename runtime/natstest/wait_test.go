@@ -20,16 +20,16 @@ func TestEventually(t *testing.T) {
 			t.Errorf("noticed after %v", took)
 		}
 
-		looks := 0
+		polls := 0
 		got := captureFatal(t, func(t testing.TB) {
 			began := time.Now()
 			Eventually(t, time.Second, "it rains", func() bool {
-				looks++
+				polls++
 				return time.Since(began) > time.Second
 			})
 		})
-		if !strings.Contains(got, "not within 1s: it rains") || looks < 10 {
-			t.Errorf("failure %q after %d looks", got, looks)
+		if !strings.Contains(got, "not within 1s: it rains") || polls < 10 {
+			t.Errorf("failure %q after %d polls", got, polls)
 		}
 	})
 }

@@ -35,8 +35,8 @@ const (
 	sdkVerbosity = 3 // moves the SDK's warnings to debug level, and its chattier messages below that
 )
 
-// spanKinds maps Muster's units of work to OpenTelemetry's kinds: a NATS request, a trigger (an
-// asynchronous request from a queue), and a step of a background worker.
+// spanKinds maps Muster's units of work to OpenTelemetry's kinds: a NATS request, a trigger, and a
+// step of a background worker.
 var spanKinds = map[spec.SpanKind]trace.SpanKind{
 	spec.SpanRequest: trace.SpanKindServer, spec.SpanTrigger: trace.SpanKindConsumer, spec.SpanStep: trace.SpanKindInternal,
 }

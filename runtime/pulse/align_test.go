@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestInStep_WaitsEndTogetherAndNeverLater(t *testing.T) {
+func TestAlign_WaitsEndTogetherAndNeverLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ends := map[int64]bool{}
 		for range 100 {

@@ -7,8 +7,7 @@ import (
 
 // awakeClock is a clock that pauses while this process is stalled, that is, stopped or suspended.
 // This process uses it to time how long other processes have been silent, so that it does not
-// mistake its own stall for their silence. All arguments named now are [Uptime] values: the time
-// since the process started, including any time for which the machine was suspended.
+// mistake its own stall for their silence. All arguments named now are [Uptime] values.
 type awakeClock struct {
 	mu       sync.Mutex
 	lastTick time.Duration // 0 before the first tick

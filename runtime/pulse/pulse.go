@@ -18,20 +18,18 @@ import (
 // stalled, however, requests pile up in buffers and look new when they are finally handled. By then
 // their callers may have timed out and retried on another replica.
 //
-// Pulse runs a ticker and pings the server. While both are on time, messages count as new. After a
-// stall, messages count as sent at the start of the stall, until the server has replied to a ping
-// on time and all messages received before that reply have been handled.
+// The detector runs a ticker and pings the server. While both are on time, messages count as new.
+// After a stall, messages count as sent at the start of the stall, until the server has replied to
+// a ping on time and all messages received before that reply have been handled.
 //
-// Package runtime starts a Pulse for every service that has mutating operations, and for
-// single-instance services, such as the one on each sled (a machine in a rack). The runtime drops
-// requests that have expired on arrival. A request can also expire while it is handled, so
-// immediately before they act, handlers and background workers check with store.Awaited that their
-// caller is still waiting.
+// Package runtime starts a detector for every service that has mutating ops, and for
+// single-instance services, such as the one on each sled. The runtime drops requests that have
+// expired on arrival. A request can also expire while it is handled, so immediately before they
+// act, handlers and background workers check with store.Awaited that their caller is still waiting.
 //
-// Pulse cannot detect a delay in the caller or in another NATS server.
+// The detector cannot notice a delay in the caller or in another NATS server.
 //
-// Times of type time.Duration are [Uptime] values: the time since the process started, including
-// any time for which the machine was suspended.
+// Times of type time.Duration are [Uptime] values.
 type StallDetector struct {
 	nc   *nats.Conn
 	log  *slog.Logger
@@ -41,7 +39,7 @@ type StallDetector struct {
 	oldest atomic.Int64
 	awake  awakeClock // see Awake
 
-	// barriers holds the functions registered by Awaits. A plain slice would make Pulse
+	// barriers holds the functions registered by AddQueue. A plain slice would make StallDetector
 	// incomparable, which would break the released API.
 	barriers atomic.Pointer[[]func(done func())]
 }

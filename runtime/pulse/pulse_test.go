@@ -73,9 +73,9 @@ func (l *simulation) run(process, server bool, readDelay time.Duration) (handled
 	return handled
 }
 
-// Whatever stands still, and for how long: nothing counts as much newer than it is; and what comes while nothing stands still counts
-// as new.
-func TestPulse_WhatIsOldCountsAsOld(t *testing.T) {
+// For any stalls of the process and the server, no message counts as much newer than it is, and
+// messages that arrive outside a stall count as new.
+func TestDetector_NeverUnderestimatesAge(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := &simulation{detector: newDetector(0)}
 		calm := time.Duration(0)
@@ -90,10 +90,10 @@ func TestPulse_WhatIsOldCountsAsOld(t *testing.T) {
 			for end := l.now + length; l.now < end; {
 				for sent, seems := range l.run(process, server, moment) {
 					if seems > sent+pingInterval+2*stallThreshold {
-						t.Fatalf("at %v a message of %v counts as of %v", l.now, sent, seems)
+						t.Fatalf("at %v a message sent at %v counts as sent at %v", l.now, sent, seems)
 					}
 					if l.now-calm > pingInterval+3*stallThreshold && calm != 0 && seems != l.now {
-						t.Fatalf("at %v, calm since %v, a message of %v counts as of %v", l.now, calm, sent, seems)
+						t.Fatalf("at %v, without a stall since %v, a message sent at %v counts as sent at %v", l.now, calm, sent, seems)
 					}
 				}
 				if !process || !server {
@@ -104,15 +104,15 @@ func TestPulse_WhatIsOldCountsAsOld(t *testing.T) {
 	})
 }
 
-// A process that was stopped, however short of what its server would notice, is noticed by itself.
-func TestPulse_AStoppedProcessNeedsNoPingToNotice(t *testing.T) {
+// A process detects its own stall, even one that is too short for its server to notice.
+func TestDetector_DetectsProcessStallWithoutAPing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := &simulation{detector: newDetector(0)}
 		spell := func(name string, process bool, most int) {
 			for range rapid.IntRange(1, most).Draw(t, name) {
 				for sent, seems := range l.run(process, true, 0) {
 					if l.now-sent > stallThreshold+tickInterval && seems > sent {
-						t.Fatalf("at %v a message of %v counts as of %v", l.now, sent, seems)
+						t.Fatalf("at %v a message sent at %v counts as sent at %v", l.now, sent, seems)
 					}
 				}
 			}
@@ -125,8 +125,8 @@ func TestPulse_AStoppedProcessNeedsNoPingToNotice(t *testing.T) {
 	})
 }
 
-// A server that is slow for long, as on a busy machine, makes requests a little older and not ever older.
-func TestPulse_ASlowServerIsNoDeadOne(t *testing.T) {
+// A persistently slow server, as on a busy machine, adds only a bounded amount to the age of requests.
+func TestDetector_SlowServerAddsBoundedAge(t *testing.T) {
 	b, now := newDetector(0), time.Duration(0)
 	var pinged time.Duration
 	for ; now < time.Minute; now += tickInterval {
@@ -138,39 +138,39 @@ func TestPulse_ASlowServerIsNoDeadOne(t *testing.T) {
 			pinged = now
 		}
 		if age := now - b.oldest; age > 3*time.Second {
-			t.Fatalf("at %v all requests are taken for %v old", now, age)
+			t.Fatalf("at %v all requests count as %v old", now, age)
 		}
 	}
 }
 
-func TestPulse_ALostConnectionKeepsNothingOld(t *testing.T) {
+func TestDetector_DisconnectResetsAge(t *testing.T) {
 	b := newDetector(0)
 	now := time.Duration(0)
 	for ; now < 10*time.Second; now += tickInterval {
 		b.tick(now, now < time.Second)
 	}
 	if b.pong(now, false); now-b.oldest > stallThreshold {
-		t.Errorf("with the next connection everything seems %v old", now-b.oldest)
+		t.Errorf("after the reconnect, messages count as %v old", now-b.oldest)
 	}
 }
 
-// The clock that stands still while the machine does is not the one that ages are taken from.
+// Ages must not come from the monotonic clock alone, which pauses while the machine is suspended.
 func TestUptime_CountsTheTimeSuspended(t *testing.T) {
-	total, asked := time.Hour, 0 // before the process began
-	s := newSuspendTracker(func() time.Duration { asked++; return total })
+	total, queries := time.Hour, 0 // before the process began
+	s := newSuspendTracker(func() time.Duration { queries++; return total })
 	now := time.Now()
 	if got := s.at(now); got != 0 {
-		t.Errorf("suspended for %v before it ever was", got)
+		t.Errorf("suspended for %v before the first suspension", got)
 	}
 	for range 1000 {
 		s.at(now)
 	}
-	if asked > 2 {
-		t.Errorf("the kernel was asked %d times", asked)
+	if queries > 2 {
+		t.Errorf("the kernel was queried %d times", queries)
 	}
 	total += 3 * time.Minute
-	s.drift.Add(-int64(3 * time.Minute)) // the clock on the wall has gone on
+	s.drift.Add(-int64(3 * time.Minute)) // the wall clock has advanced
 	if got := s.at(now); got != 3*time.Minute {
-		t.Errorf("after three minutes it says %v", got)
+		t.Errorf("after a suspension of three minutes: %v", got)
 	}
 }

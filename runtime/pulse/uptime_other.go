@@ -5,6 +5,5 @@ package pulse
 import "time"
 
 // suspended returns 0, because the time for which the machine was suspended is only measured on
-// Linux. [Pulse], the stall detector, still detects a stopped process and a stalled NATS
-// connection.
+// Linux. [StallDetector] still detects a stopped process and a stalled NATS connection.
 func suspended() time.Duration { return 0 }

@@ -16,10 +16,10 @@ import (
 	"muster/wire"
 )
 
-// Durable maintains the durable JetStream pull consumer that all replicas (Muster processes) share.
-// It periodically requests the consumer's info (a poll) and creates the consumer if it is missing;
-// a Puller fetches the messages. Durable never reconfigures an existing consumer: if the settings
-// differ from the desired ones, it logs the differences and returns them from [Durable.Problem].
+// Durable maintains the durable JetStream pull consumer that all replicas share. It periodically
+// requests the consumer's info (a poll) and creates the consumer if it is missing; a Puller fetches
+// the messages. Durable never reconfigures an existing consumer: if the settings differ from the
+// desired ones, it logs the differences and returns them from [Durable.Problem].
 type Durable struct {
 	link    *link.Link
 	source  Source // the cached state of the stream
@@ -27,7 +27,7 @@ type Durable struct {
 	desired jetstream.ConsumerConfig
 	state   *link.Poller[durableState] // runs poll periodically and caches its result
 	wake    []func()                   // wakes each Puller of this consumer
-	paused  atomic.Bool                // this replica does not pull; see Rest
+	paused  atomic.Bool                // this replica does not pull; see SetPaused
 }
 
 // durableState is the result of one poll of the consumer.
@@ -100,7 +100,7 @@ func (q *Durable) logChanges(old, current *durableState) {
 	case current.problem == "":
 		log.Info("consumer usable")
 	case old.problem == notCheckedYet, q.link.LogIfOutdated(outdated):
-		// No warning: errors are normal during startup, and TellsOutdated is true only for a "NATS
+		// No warning: errors are normal during startup, and LogIfOutdated is true only for a "NATS
 		// server too old" error, which it logs itself.
 		log.Debug("consumer unusable", "cause", current.problem)
 	default:

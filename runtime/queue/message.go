@@ -31,8 +31,7 @@ type Source interface {
 	Look()           // requests an immediate refresh of the cached state
 }
 
-// Message is one delivery of a JetStream message to this replica, one of the processes that share a
-// durable consumer.
+// Message is one delivery of a JetStream message to this replica.
 //
 // The server identifies a message only by its sequence number, so a late ack could apply to a later
 // delivery, or to a different message in a recreated stream. Message therefore suppresses acks if
@@ -73,8 +72,8 @@ func newMessage(l *link.Link, source Source, m *nats.Msg, meta *nats.MsgMetadata
 	return msg.bind(l, source, m)
 }
 
-// bind records when and from where m was received, and returns m. l is the NATS connection, and
-// l.Pulse its detector of process stalls, during which a message may have waited unread.
+// bind records when and from where m was received, and returns m. After a stall, the message may
+// have waited unread.
 func (m *Message) bind(l *link.Link, source Source, a acker) *Message {
 	now := time.Now()
 	m.Sent, m.Link = l.Pulse.Sent(now), l.Changes.Load()
@@ -89,8 +88,7 @@ func (m *Message) Size() int {
 }
 
 // Owned reports whether this replica is certain to still own the message, which means that the last
-// heartbeat is too recent for the server to have redelivered it. pulse.Uptime is the time since the
-// process started, including any time for which the machine was suspended.
+// heartbeat is too recent for the server to have redelivered it.
 func (m *Message) Owned() bool {
 	return pulse.Uptime(time.Now())-time.Duration(m.Sign.Load()) < ownershipTimeout
 }
@@ -106,14 +104,13 @@ func (m *Message) Heartbeat() bool {
 	return true
 }
 
-// Ack acknowledges the message as processed (ack).
+// Ack acknowledges the message as processed.
 func (m *Message) Ack() { m.sendAck(m.acker.Ack) }
 
-// Term removes the message from the queue although processing failed (term).
+// Term removes the message from the queue although processing failed.
 func (m *Message) Term() { m.sendAck(m.acker.Term) }
 
-// Nak returns the message to the queue, for redelivery to any replica after the given delay
-// (nak).
+// Nak returns the message to the queue, for redelivery to any replica after the given delay.
 func (m *Message) Nak(after time.Duration) {
 	if after == 0 {
 		m.sendAck(m.acker.Nak)

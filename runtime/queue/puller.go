@@ -39,8 +39,8 @@ const (
 )
 
 // NewPuller returns a Puller with the given number of slots. It must be called before
-// [Durable.Run], the loop that checks the consumer and recreates it if needed. handle receives
-// each message and must not block. Each message occupies a slot until [Puller.Release] is called.
+// [Durable.Run]. handle receives each message and must not block. Each message occupies a slot
+// until [Puller.Release] is called.
 func NewPuller(l *link.Link, d *Durable, slots int, handle func(*Message)) *Puller {
 	p := &Puller{link: l, durable: d, handle: handle, free: slots, wake: make(chan struct{}, 1)}
 	d.wake = append(d.wake, p.signal)
@@ -98,7 +98,7 @@ func (p *Puller) pull() {
 	defer p.mu.Unlock()
 	if p.requested > 0 && time.Since(p.lastActivity) > pullSilence {
 		p.requested = 0
-		p.durable.Poll() // check the consumer now, since it may have been deleted
+		p.durable.Poll() // the consumer may have been deleted
 	}
 	if p.requested > 0 || p.free <= 0 {
 		return

@@ -31,7 +31,7 @@ func startPuller(t *testing.T, url string, c jetstream.ConsumerConfig) *Durable 
 	if err := l.Dial(t.Name(), link.URL(url)); err != nil {
 		t.Fatal(err)
 	}
-	natstest.Eventually(t, limit, "the stream is there", func() bool {
+	natstest.Eventually(t, limit, "the stream exists", func() bool {
 		_, err := l.JS.CreateOrUpdateStream(t.Context(), jetstream.StreamConfig{Name: "work", Subjects: []string{"work.>"}})
 		return err == nil
 	})
@@ -51,8 +51,9 @@ func startPuller(t *testing.T, url string, c jetstream.ConsumerConfig) *Durable 
 	return d
 }
 
-// Somebody may have made the durable so that it refuses what a puller asks for. That must not load the server.
-func TestPuller_WhoIsRefusedAsksOnceASecond(t *testing.T) {
+// An operator may have configured the consumer so that it rejects a puller's requests. The retries
+// must not overload the server.
+func TestPuller_RetriesRejectedPullsOnceASecond(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
 		asked := atomic.Int32{}
@@ -61,18 +62,18 @@ func TestPuller_WhoIsRefusedAsksOnceASecond(t *testing.T) {
 			t.Fatal(err)
 		}
 		startPuller(t, url, jetstream.ConsumerConfig{MaxRequestBatch: 1})
-		natstest.Eventually(t, limit, "it has asked", func() bool { return asked.Load() > 0 })
-		time.Sleep(1500 * time.Millisecond) // the start may wake it more than once
+		natstest.Eventually(t, limit, "the puller has sent a request", func() bool { return asked.Load() > 0 })
+		time.Sleep(1500 * time.Millisecond) // startup may wake the puller more than once
 		before := asked.Load()
 		time.Sleep(10 * time.Second)
 		if n := asked.Load() - before; n != 10 {
-			t.Errorf("it asks %d times in 10 s", n)
+			t.Errorf("%d pull requests in 10 s", n)
 		}
 	})
 }
 
-// A server keeps what was asked for on a link that is no more, if it comes back soon.
-func TestPuller_AsksForNoMoreThanItsHandsOnceItsLinkIsBack(t *testing.T) {
+// A server keeps the pull requests of a lost connection if the client reconnects soon.
+func TestPuller_RequestsOnlyFreeSlotsAfterReconnect(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
 		line := natstest.StartProxy(t, url)
@@ -88,14 +89,14 @@ func TestPuller_AsksForNoMoreThanItsHandsOnceItsLinkIsBack(t *testing.T) {
 			}
 		}
 		natstest.Eventually(t, limit, "it asks", waits(1))
-		natstest.Eventually(t, limit, "the first link is counted", func() bool { return d.link.Changes.Load() > 0 })
+		natstest.Eventually(t, limit, "the first connection is counted", func() bool { return d.link.Changes.Load() > 0 })
 		for range 3 {
 			changes := d.link.Changes.Load()
 			line.Cut()
 			line.Heal()
-			natstest.Eventually(t, limit, "it looks at the durable on the new link", func() bool { return d.state.Load().connection == changes+2 })
+			natstest.Eventually(t, limit, "the consumer is polled on the new connection", func() bool { return d.state.Load().connection == changes+2 })
 		}
-		<-time.After(pullExpires / 4) // more would stay for ever
+		<-time.After(pullExpires / 4) // surplus requests would remain indefinitely
 		natstest.Eventually(t, pullExpires, "one request waits", waits(1))
 	})
 }
@@ -108,8 +109,8 @@ type pollSpy struct {
 
 func (c *pollSpy) Usable() error { c.onPoll(); return nil }
 
-// What is asked when a replica stops gets no answer, which is no trouble to tell anybody of.
-func TestDurable_ALookThatIsCutShortSaysNothing(t *testing.T) {
+// A poll that is interrupted by shutdown gets no reply, which is not worth a log message.
+func TestDurable_CanceledPollLogsNothing(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		var log strings.Builder
 		l := link.New(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})), func(bool) {})
@@ -124,7 +125,7 @@ func TestDurable_ALookThatIsCutShortSaysNothing(t *testing.T) {
 			t.Error(err)
 		}
 		if log.Len() > 0 {
-			t.Errorf("it says %q", log.String())
+			t.Errorf("logged %q", log.String())
 		}
 	})
 }

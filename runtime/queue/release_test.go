@@ -10,7 +10,7 @@ import (
 	"muster/runtime/spec"
 )
 
-func TestWorker_WhatIsReleasedWaitsInTheQueue(t *testing.T) {
+func TestWorker_ReleasedItemWaitsInTheQueue(t *testing.T) {
 	var told ackLog
 	w, bucket := newOfflineWorker(slog.New(slog.DiscardHandler), func(_ context.Context, _ string, a spec.Attempt) spec.Progress {
 		if a.N > 0 {
@@ -19,7 +19,7 @@ func TestWorker_WhatIsReleasedWaitsInTheQueue(t *testing.T) {
 		return spec.Progress{Wait: time.Millisecond, Release: true}
 	})
 	deliver(t, w, bucket, "r1", 1, time.Now(), &told)
-	if w.goroutines.Wait(); !slices.Equal(told.entries, []string{"r1 is to come again"}) || len(w.items) != 0 {
-		t.Errorf("the queue is told %q, and %d items are in hand", told.entries, len(w.items))
+	if w.goroutines.Wait(); !slices.Equal(told.entries, []string{"r1 (nak)"}) || len(w.items) != 0 {
+		t.Errorf("acks are %q, and %d items are in progress", told.entries, len(w.items))
 	}
 }

@@ -23,12 +23,11 @@ const (
 	staleRetryDelay     = 30 * time.Second // before an out-of-order, older revision is redelivered
 )
 
-// Worker runs a [spec.Worker], a reconcile loop over the records (keys) of a key-value bucket, on
-// this replica (one of several equivalent Muster processes). A durable consumer on the bucket's
-// stream delivers each new revision to one replica. That replica calls the worker's Step function
-// until Step has nothing left to do for the revision, and then acknowledges it. Between steps it
-// sends heartbeats (in-progress acks) to prevent redelivery. If the replica receives a newer
-// revision of the same key, it acknowledges the older one and continues with the newer.
+// Worker runs a [spec.Worker], a reconcile loop over the records of a bucket, on this replica. A durable
+// consumer on the bucket's stream delivers each new revision to one replica. That replica calls the
+// worker's Step function until Step has nothing left to do for the revision, and then acknowledges it.
+// Between steps it sends heartbeats (in-progress acks) to prevent redelivery. If the replica receives a
+// newer revision of the same key, it acknowledges the older one and continues with the newer.
 type Worker struct {
 	Durable *Durable
 
@@ -47,9 +46,7 @@ type item struct {
 	wake   chan struct{} // ends the pause between two steps
 }
 
-// delivery is one revision of a key, as delivered to this replica. Of the message's methods, Done
-// acks it, Again naks it with a delay, Alive sends a heartbeat, and Held reports whether the server
-// cannot have redelivered it yet.
+// delivery is one revision of a key, as delivered to this replica.
 type delivery struct {
 	*Message
 	receivedAt time.Duration // by Pulse.Awake, a clock that pauses while this process is stalled (stopped or suspended)
@@ -220,7 +217,7 @@ func (w *Worker) pause(ctx context.Context, it *item, wait time.Duration, ignore
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
-	heartbeats := time.NewTicker(HeartbeatInterval) // SignOf is the heartbeat interval, 3 s
+	heartbeats := time.NewTicker(HeartbeatInterval)
 	defer heartbeats.Stop()
 	for {
 		select {

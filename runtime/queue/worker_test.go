@@ -34,7 +34,7 @@ type ackLog struct {
 func (h *fakeAcker) Ack(...nats.AckOpt) error        { return h.record(h.name) }
 func (h *fakeAcker) InProgress(...nats.AckOpt) error { return nil }
 func (h *fakeAcker) NakWithDelay(time.Duration, ...nats.AckOpt) error {
-	return h.record(h.name + " is to come again")
+	return h.record(h.name + " (nak)")
 }
 func (h *fakeAcker) record(entry string) error {
 	h.all.Lock()
@@ -55,10 +55,11 @@ func newOfflineWorker(log *slog.Logger, step func(context.Context, string, spec.
 	return NewWorker(link.New(log, nil), racks, spec.Worker{Bucket: spec.Racks, Durable: "racks", Step: step}, new(atomic.Uint64)), racks
 }
 
-// An ack ends a revision whichever delivery of it is acked. So the same one handed out again must not have the first acked while
-// it is worked on: nobody would go on with it after a restart. Nor is one of a bucket that is no more: its number is another's. And an
-// older one may be the last that a server has which lost its last seconds.
-func TestWorker_TheSameRevisionAgainEndsNothing(t *testing.T) {
+// An ack of any delivery settles the revision. When a revision is redelivered, the worker must
+// therefore not ack the first delivery, or no replica would resume the work after a restart. It
+// must not ack a revision of a deleted bucket either, whose sequence belongs to another revision,
+// or an older revision, which may be the newest one left on a server that has lost recent writes.
+func TestWorker_RedeliveryAcksNothing(t *testing.T) {
 	made := time.Unix(1, 0)
 	var done ackLog
 	steps, finish := make(chan uint64), make(chan struct{})
@@ -75,30 +76,30 @@ func TestWorker_TheSameRevisionAgainEndsNothing(t *testing.T) {
 		done.Lock()
 		defer done.Unlock()
 		if !slices.Equal(done.entries, want) {
-			t.Errorf("acked are %v, want %v", done.entries, want)
+			t.Errorf("acks are %v, want %v", done.entries, want)
 		}
 	}
 	take("first", 7, made)
 	<-steps
 	take("first again", 7, made)
-	take("an older one", 6, made.Add(-time.Second))
-	acked("an older one is to come again")
-	take("of a clock that was set back", 8, made.Add(-time.Minute))
-	acked("an older one is to come again", "first again")
+	take("an older revision", 6, made.Add(-time.Second))
+	acked("an older revision (nak)")
+	take("after a clock was set back", 8, made.Add(-time.Minute))
+	acked("an older revision (nak)", "first again")
 	bucket.setCreated(made.Add(time.Second))
-	take("of a bucket made anew", 1, made.Add(2*time.Second))
-	acked("an older one is to come again", "first again")
+	take("from a recreated bucket", 1, made.Add(2*time.Second))
+	acked("an older revision (nak)", "first again")
 	finish <- struct{}{}
 	if r := <-steps; r != 1 {
-		t.Errorf("it goes on with revision %d", r)
+		t.Errorf("the worker continues with revision %d", r)
 	}
 	finish <- struct{}{}
 	c.goroutines.Wait()
-	acked("an older one is to come again", "first again", "of a bucket made anew")
+	acked("an older revision (nak)", "first again", "from a recreated bucket")
 }
 
-// A step that panics is counted, logged with where it did, and tried again after a pause.
-func TestWorker_AStepThatPanicsIsTriedAgain(t *testing.T) {
+// A step that panics is counted, logged with its stack, and retried after a pause.
+func TestWorker_RetriesAStepThatPanics(t *testing.T) {
 	var log strings.Builder
 	c, _ := newOfflineWorker(slog.New(slog.NewTextHandler(&log, nil)), func(_ context.Context, _ string, a spec.Attempt) spec.Progress {
 		if a.N == 0 {
@@ -109,19 +110,19 @@ func TestWorker_AStepThatPanicsIsTriedAgain(t *testing.T) {
 	})
 	panics := c.panics
 	if p, _ := c.step(t.Context(), "r1", spec.Attempt{}); p.Changed || p.Wait == 0 || panics.Load() != 1 {
-		t.Errorf("it comes to %+v and counts %d", p, panics.Load())
+		t.Errorf("got %+v with %d panics", p, panics.Load())
 	}
 	if said := log.String(); !strings.Contains(said, "key=r1") || !strings.Contains(said, "worker_test.go") {
-		t.Errorf("it says %q", said)
+		t.Errorf("logged %q", said)
 	}
 	if p, _ := c.step(t.Context(), "r1", spec.Attempt{N: 1}); !p.Changed || panics.Load() != 1 {
-		t.Errorf("then it comes to %+v and counts %d", p, panics.Load())
+		t.Errorf("the retry returned %+v with %d panics", p, panics.Load())
 	}
 }
 
-// A replica that was stopped for so long that another one may have its item goes on with nothing: not with the step that it was in,
-// and not by an ack, which would end the other's item.
-func TestWorker_AStoppedReplicaGoesOnWithNothing(t *testing.T) {
+// A replica that was stalled for so long that another replica may own its item abandons the item.
+// It neither continues the step nor sends an ack, which would settle the other replica's delivery.
+func TestWorker_StalledReplicaAbandonsItsItem(t *testing.T) {
 	var done ackLog
 	before, on, after := make(chan bool), make(chan struct{}), make(chan bool)
 	c, bucket := newOfflineWorker(slog.New(slog.DiscardHandler), func(ctx context.Context, _ string, _ spec.Attempt) spec.Progress {
@@ -132,7 +133,7 @@ func TestWorker_AStoppedReplicaGoesOnWithNothing(t *testing.T) {
 		after <- store.Awaited(look)
 		return spec.Progress{}
 	})
-	stop := func(d time.Duration) { // what a clock shows behind it
+	stop := func(d time.Duration) { // simulates a stall of length d
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.items["r1"].latest.Sign.Add(-int64(d))
@@ -140,18 +141,18 @@ func TestWorker_AStoppedReplicaGoesOnWithNothing(t *testing.T) {
 	take := func(name string) {
 		deliver(t, c, bucket, name, 7, time.Unix(1, 0), &done)
 	}
-	take("for another by now")
+	take("owned by another replica")
 	if !<-before {
-		t.Error("a new item is not ours")
+		t.Error("a new item is not owned")
 	}
 	stop(AckWait)
 	on <- struct{}{}
 	if <-after {
-		t.Error("it goes on with a step")
+		t.Error("the worker continues the step")
 	}
 	c.goroutines.Wait()
 	if len(done.entries) != 0 || len(c.items) != 0 {
-		t.Errorf("acked are %v, %d items are in hand", done.entries, len(c.items))
+		t.Errorf("acks are %v, %d items are in progress", done.entries, len(c.items))
 	}
 	take("ours")
 	<-before
@@ -159,16 +160,16 @@ func TestWorker_AStoppedReplicaGoesOnWithNothing(t *testing.T) {
 	take("ours again")
 	on <- struct{}{}
 	if !<-after {
-		t.Error("an item that comes again is not ours")
+		t.Error("a redelivered item is not owned")
 	}
 	c.goroutines.Wait()
 	if !slices.Equal(done.entries, []string{"ours again"}) {
-		t.Errorf("acked are %v", done.entries)
+		t.Errorf("acks are %v", done.entries)
 	}
 }
 
-// What a replica did not hear while it stood still is nobody's silence.
-func TestWorker_AnItemsAgeLeavesOutStandstills(t *testing.T) {
+// A replica's own stall must not count as the silence of other processes.
+func TestWorker_ItemAgeExcludesStalls(t *testing.T) {
 	c, _ := newOfflineWorker(slog.New(slog.DiscardHandler), nil)
 	clock := &c.link.Pulse
 	start := time.Now()
@@ -179,11 +180,11 @@ func TestWorker_AnItemsAgeLeavesOutStandstills(t *testing.T) {
 		clock.Beat(now - time.Duration(10-s)*time.Second)
 	}
 	if age := c.age(came); age < 2*time.Second || age > 3*time.Second {
-		t.Errorf("while it has stood still for 8 s it counts %v", age)
+		t.Errorf("during a stall of 8 s, the age is %v", age)
 	}
 	clock.Beat(now)
 	if age := c.age(came); age < 2*time.Second || age > 3*time.Second {
-		t.Errorf("after it has stood still for 8 s it counts %v", age)
+		t.Errorf("after a stall of 8 s, the age is %v", age)
 	}
 }
 

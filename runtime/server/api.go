@@ -20,7 +20,7 @@ type GetRequest struct {
 	Seq     uint64 `json:"seq,omitzero"`          // on its own: get the message with this sequence number
 }
 
-// GetReply is the reply to a [GetRequest] request.
+// GetReply is the reply to a [GetRequest].
 type GetReply struct {
 	Error   *jetstream.APIError `json:"error"`
 	Message struct {

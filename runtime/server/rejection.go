@@ -13,9 +13,9 @@ import (
 type rejection int
 
 const (
-	Unexpected  rejection = iota // unexpected; Muster's writes should never cause it
+	Unexpected  rejection = iota // Muster's writes should never cause it
 	Conflict                     // another write came first; reread and retry
-	Transient                    // transient; retry the same write
+	Transient                    // retry the same write
 	NoRoom                       // out of storage until an operator frees or adds some
 	Oversized                    // the message exceeds a configured size limit
 	Unsupported                  // the stream lacks a required feature until an operator enables it

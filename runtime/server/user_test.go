@@ -2,7 +2,7 @@ package server
 
 import "testing"
 
-func TestSubjectLists_Cover(t *testing.T) {
+func TestSubjects_Covers(t *testing.T) {
 	for _, c := range []struct {
 		allow, deny []string
 		need        string

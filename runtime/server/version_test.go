@@ -9,7 +9,7 @@ import (
 	"muster/wire"
 )
 
-// 2.12.0 refuses message ids in a batch, older servers store its messages one by one.
+// 2.12.0 rejects message ids in a batch, and older servers store its messages one by one.
 func TestTooOld(t *testing.T) {
 	for version, old := range map[string]bool{
 		"": true, "2.10.29": true, "2.11.17": true, "2.12": true, "2.12.0": true, "2.12.0-RC.1": true, "1.99.99": true,
@@ -25,8 +25,8 @@ func TestTooOld(t *testing.T) {
 	}
 }
 
-// Whatever the server says of itself to be passing is tried again, and what it calls so in a later release, too.
-func TestRejectionOf_WhatPassesIsTriedAgain(t *testing.T) {
+// Errors that the server marks as temporary are transient, including codes that only later releases have.
+func TestRejectionOf_TemporaryErrorsAreTransient(t *testing.T) {
 	for _, e := range server.ApiErrors {
 		r := RejectionOf(&jetstream.APIError{Code: e.Code, ErrorCode: jetstream.ErrorCode(e.ErrCode)})
 		if busy := e.Code == 429 || e.Code == 503; busy && r != Transient && r != NoRoom {
@@ -34,7 +34,7 @@ func TestRejectionOf_WhatPassesIsTriedAgain(t *testing.T) {
 		}
 	}
 	if r := RejectionOf(&jetstream.APIError{Code: 429, ErrorCode: 19999}); r != Transient {
-		t.Errorf("too many requests of a new kind: %v", r)
+		t.Errorf("an unknown code with status 429: %v", r)
 	}
 	if r := RejectionOf(&jetstream.APIError{Code: 400, ErrorCode: 10003}); r != Unexpected {
 		t.Errorf("a bad request: %v", r)

@@ -10,9 +10,9 @@ import (
 	"muster/runtime/sweep"
 )
 
-// What is late is ended in time, also what begins when nothing was under way for a while; and then nobody looks any more, or the
-// bubble would not end.
-func TestSweeper_EndsWhatIsLate(t *testing.T) {
+// Overdue operations time out on schedule, including those that begin after an idle period. The
+// goroutine then exits, or the synctest bubble would not end.
+func TestSweeper_ExpiresOverdueOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var underWay, ended []time.Time
@@ -22,7 +22,7 @@ func TestSweeper_EndsWhatIsLate(t *testing.T) {
 					return false
 				}
 				late = append(late, func() {
-					mu.Lock() // it is free
+					mu.Lock() // the sweeper has released the lock
 					defer mu.Unlock()
 					ended = append(ended, end)
 				})
@@ -42,7 +42,7 @@ func TestSweeper_EndsWhatIsLate(t *testing.T) {
 				synctest.Wait()
 				mu.Lock()
 				if len(ended) != want {
-					t.Errorf("after %d looks %d have ended, want %d", i+1, len(ended), want)
+					t.Errorf("after %d sweeps, %d have expired, want %d", i+1, len(ended), want)
 				}
 				mu.Unlock()
 			}

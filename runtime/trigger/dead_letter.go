@@ -16,14 +16,13 @@ import (
 	"muster/wire"
 )
 
-// newDeadLetter builds the dead letter for a trigger (a queued asynchronous request) that has
-// failed permanently. The dead letter is the original message plus headers with the reason. If it
-// exceeds limit bytes, the data is dropped. If it is still too large, so are the original headers.
-// The reason is always kept.
+// newDeadLetter builds the dead letter for a trigger that has failed permanently. The dead letter
+// is the original message plus headers with the reason. If it exceeds limit bytes, the data is
+// dropped. If it is still too large, so are the original headers. The reason is always kept.
 //
-// Every replica (Muster process) computes the same message id for a trigger, so that the server
-// deduplicates dead letters. The id includes the time at which the trigger was stored, because a
-// recreated stream reuses sequence numbers.
+// Every replica computes the same message id for a trigger, so that the server deduplicates dead
+// letters. The id includes the time at which the trigger was stored, because a recreated stream
+// reuses sequence numbers.
 func newDeadLetter(trigger *nats.Msg, e *wire.Error, deliveries int, sequence uint64, stored time.Time, limit int64) *nats.Msg {
 	reason := nats.Header{
 		wire.HeaderDeadCode:       {string(e.Code)},
@@ -63,9 +62,9 @@ func plainHeaders(h nats.Header) nats.Header {
 	return plain
 }
 
-// FromDeadLetter converts a dead letter back to a trigger, ready to be published again. The trigger starts
-// over, without its expiry time and hop count. Revived cannot restore data or headers that were
-// dropped because the dead letter was too large.
+// FromDeadLetter converts a dead letter back to a trigger, ready to be published again. The trigger
+// starts over, without its expiry time and hop count. FromDeadLetter cannot restore data or headers
+// that were dropped because the dead letter was too large.
 func FromDeadLetter(subject string, header nats.Header, data []byte) *nats.Msg {
 	h := plainHeaders(header)
 	for _, name := range []string{wire.HeaderDeadCode, wire.HeaderDeadError, wire.HeaderDeliveries, wire.HeaderStreamSequence, wire.HeaderExpires, wire.HeaderHops} {
@@ -118,7 +117,7 @@ func (d *Delivery) publishDeadLetter() {
 			d.triggers.keepForRetry(d, err)
 			return
 		}
-		d.Term() // terminates the trigger in the work queue
+		d.Term()
 		// Count and log the dead letter once. If a delayed one (due is set) is a duplicate, another
 		// replica stored and counted it. Any other duplicate is taken to be this replica's own
 		// earlier publish, whose ack was lost.

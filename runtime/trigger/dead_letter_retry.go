@@ -6,9 +6,8 @@ import (
 	"muster/runtime/queue"
 )
 
-// unsentLetters holds permanently failed triggers (queued asynchronous requests) whose dead letters
-// (copies in the dead-letter stream, with the failure reason) are not stored yet, usually because
-// JetStream is out of storage. This replica (process) keeps the triggers and retries the publish,
+// unsentLetters holds permanently failed triggers whose dead letters are not stored yet, usually
+// because JetStream is out of storage. This replica keeps the triggers and retries the publish,
 // because another replica that received them would not have the failure reason. Kept triggers do
 // not count towards the limit on triggers in progress (Delivery.puller), so they do not block other
 // triggers. Triggers.mu guards all fields.
@@ -80,8 +79,8 @@ func (t *Triggers) keepForRetry(d *Delivery, cause error) {
 	alreadyLogged := d.publishFailed
 	d.publishFailed, d.sending = true, d.sending && !kept
 	// due is set only if this replica lacks the real failure reason. Postpone the publish again by
-	// two intervals between in-progress acks (SignOf). A replica that has the reason retries once
-	// per interval, and so can store its more informative dead letter first.
+	// two heartbeat intervals. A replica that has the reason retries once per interval, and so can
+	// store its more informative dead letter first.
 	if !d.due.IsZero() {
 		d.due = time.Now().Add(2 * queue.HeartbeatInterval)
 	}

@@ -1,6 +1,5 @@
-// Package trigger processes triggers: asynchronous requests that are stored as CloudEvents in a
-// JetStream work queue and have no waiting caller. Start with [Triggers], which converts each
-// trigger to a request and acks or requeues it according to the outcome. A trigger that fails
-// permanently is moved to the dead-letter stream, MUSTER_DEAD. [EncodeEvent] and [DecodeEvent]
-// implement the NATS binding of CloudEvents.
+// Package trigger processes triggers, which are stored as CloudEvents in a JetStream work queue.
+// Start with [Triggers], which converts each trigger to a request and acks or requeues it according
+// to the outcome. A trigger that fails permanently is moved to the dead-letter stream, MUSTER_DEAD.
+// [EncodeEvent] and [DecodeEvent] implement the NATS binding of CloudEvents.
 package trigger

@@ -151,7 +151,6 @@ func decodeStructured(text []byte) (event.Event, error) {
 	}
 	var fields map[string]jsontext.Value
 	if err := json.Unmarshal(text, &fields); err != nil {
-		// Explain rewords the decoder's error for the sender.
 		return e, payload.Explain(err, text, 0, reflect.TypeFor[map[string]any]())
 	}
 	maps.DeleteFunc(fields, func(_ string, value jsontext.Value) bool { return value.Kind() == 'n' })
@@ -288,9 +287,9 @@ func displayName(name string) string {
 	return payload.Printable(name)
 }
 
-// eventBody returns the event's data. For a trigger (a request sent as an event), that is the
-// request body. The data content type must be absent or JSON. As in the CloudEvents JSON format,
-// that means a subtype of "json" or one that ends in "+json".
+// eventBody returns the event's data. For a trigger, that is the request body. The data content
+// type must be absent or JSON. As in the CloudEvents JSON format, that means a subtype of "json" or
+// one that ends in "+json".
 func eventBody(e event.Event) ([]byte, error) {
 	media := mediaType(e.DataContentType())
 	if media != "" && !strings.HasSuffix(media, "/json") && !strings.HasSuffix(media, "+json") {

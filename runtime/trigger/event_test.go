@@ -57,11 +57,11 @@ func TestDecodeEvent(t *testing.T) {
 			"Ce-Time", "2026-11-30T19:00:00.5+01:00", "Ce-DataContentType", "application/json", "Ce-Dataschema", "https://example.org/s", "ce-TraceParent", "x", "ce-count", "7", "ce-flag", "true"), fullData},
 		"as the Go SDK writes it": {headers("ce-specversion", "1.0", "ce-id", "a 1", "ce-source", "/rack/é", "ce-type", "t.v1", "ce-subject", "rack é 1",
 			"ce-time", "2026-11-30T18:00:00.5Z", "content-type", "application/json", "ce-dataschema", "https://example.org/s", "ce-traceparent", "x", "ce-count", "7", "ce-flag", "true"), fullData},
-		"structured":                             {headers("Content-Type", "application/cloudevents+json"), fullJSON},
-		"structured, with charset":               {headers("content-type", "Application/CloudEvents+JSON; charset=UTF-8"), " \n" + fullJSON},
-		"structured, as the NATS binding has it": {headers("Content-Type", "application/cloudevents"), fullJSON},
-		"structured, in another letter case":     {headers("content-type", "Application/CloudEvents; charset=utf-8"), fullJSON},
-		"binary, quoted as older releases of the binding have it": {headers("ce-specversion", `"1.0"`, "ce-id", `"a 1"`, "ce-source", "/rack/%C3%A9", "ce-type", `"t\.v1"`, "ce-subject", `"rack %C3%A9 1"`,
+		"structured":                         {headers("Content-Type", "application/cloudevents+json"), fullJSON},
+		"structured, with charset":           {headers("content-type", "Application/CloudEvents+JSON; charset=UTF-8"), " \n" + fullJSON},
+		"structured, as in the NATS binding": {headers("Content-Type", "application/cloudevents"), fullJSON},
+		"structured, in another letter case": {headers("content-type", "Application/CloudEvents; charset=utf-8"), fullJSON},
+		"binary, quoted as in older releases of the binding": {headers("ce-specversion", `"1.0"`, "ce-id", `"a 1"`, "ce-source", "/rack/%C3%A9", "ce-type", `"t\.v1"`, "ce-subject", `"rack %C3%A9 1"`,
 			"ce-time", "2026-11-30T18:00:00.5Z", "content-type", `"application/json"`, "ce-dataschema", "https://example.org/s", "ce-traceparent", "x", "ce-count", "7", "ce-flag", "true"), fullData},
 		"a JSON object":             {nil, fullJSON},
 		"a JSON object of any type": {headers("Content-Type", "application/json", "X-Other", "1"), fullJSON},
@@ -83,7 +83,7 @@ func TestDecodeEvent(t *testing.T) {
 	}
 }
 
-func TestDecodeEvent_Refuses(t *testing.T) {
+func TestDecodeEvent_RejectsInvalidEvents(t *testing.T) {
 	required := []string{"ce-specversion", "1.0", "ce-id", "1", "ce-source", "/s", "ce-type", "t"}
 	with := func(more ...string) map[string][]string {
 		return headers(append(required[:len(required):len(required)], more...)...)
@@ -95,27 +95,27 @@ func TestDecodeEvent_Refuses(t *testing.T) {
 	}{
 		"a batch by its type":             {headers("Content-Type", "application/cloudevents-batch+json"), "[]", ""},
 		"a batch":                         {nil, "[" + fullJSON + "]", ""},
-		"a form that is not known":        {headers("Content-Type", "application/cloudevents+avro"), fullJSON, "Content-Type"},
+		"an unknown format":               {headers("Content-Type", "application/cloudevents+avro"), fullJSON, "Content-Type"},
 		"nothing":                         {nil, "", ""},
-		"no JSON":                         {nil, `{"specversion":`, "specversion"},
-		"a member twice":                  {nil, `{"specversion":"1.0","id":"1","id":"2","source":"/s","type":"t"}`, "id"},
+		"invalid JSON":                    {nil, `{"specversion":`, "specversion"},
+		"a field twice":                   {nil, `{"specversion":"1.0","id":"1","id":"2","source":"/s","type":"t"}`, "id"},
 		"JSON without id":                 {nil, `{"specversion":"1.0","source":"/s","type":"t"}`, "id"},
 		"JSON with an id of null":         {nil, `{"specversion":"1.0","id":null,"source":"/s","type":"t"}`, "id"},
 		"JSON with an id of another type": {nil, `{"specversion":"1.0","id":1,"source":"/s","type":"t"}`, "id"},
 		"an extension that is an object":  {nil, `{"specversion":"1.0","id":"1","source":"/s","type":"t","ext":{}}`, "ext"},
-		"an extension that is no integer": {nil, `{"specversion":"1.0","id":"1","source":"/s","type":"t","ext":1.5}`, "ext"},
+		"a non-integer extension":         {nil, `{"specversion":"1.0","id":"1","source":"/s","type":"t","ext":1.5}`, "ext"},
 		"data twice":                      {nil, `{"specversion":"1.0","id":"1","source":"/s","type":"t","data":{},"data_base64":""}`, "data_base64"},
-		"data in no base64":               {nil, `{"specversion":"1.0","id":"1","source":"/s","type":"t","data_base64":"*"}`, "data_base64"},
+		"invalid base64":                  {nil, `{"specversion":"1.0","id":"1","source":"/s","type":"t","data_base64":"*"}`, "data_base64"},
 		"an old version":                  {headers("ce-specversion", "0.3", "ce-id", "1", "ce-source", "/s", "ce-type", "t"), "{}", "specversion"},
 		"binary without source":           {headers("ce-specversion", "1.0", "ce-id", "1", "ce-type", "t"), "{}", "source"},
 		"an empty id":                     {headers("ce-specversion", "1.0", "ce-id", "", "ce-source", "/s", "ce-type", "t"), "{}", "id"},
-		"a time that is none":             {with("ce-time", "yesterday"), "{}", "time"},
+		"an invalid time":                 {with("ce-time", "yesterday"), "{}", "time"},
 		"an attribute in two cases":       {with("Ce-Id", "2"), "{}", "ce-id"},
 		"an attribute with two values":    {with("ce-id", "2"), "{}", "ce-id"},
-		"escapes that are no UTF-8":       {with("ce-subject", "a%C0%A0b"), "{}", "subject"},
-		"JSON that is no event, by type":  {headers("Content-Type", "application/cloudevents"), fullData, "specversion"},
+		"escapes of invalid UTF-8":        {with("ce-subject", "a%C0%A0b"), "{}", "subject"},
+		"an event's type on other JSON":   {headers("Content-Type", "application/cloudevents"), fullData, "specversion"},
 		"control characters":              {with("ce-subject", "a%0Ab"), "{}", "subject"},
-		"a name that is none":             {with("ce-my_ext", "x"), "{}", "extension:my_ext"},
+		"an invalid name":                 {with("ce-my_ext", "x"), "{}", "extension:my_ext"},
 		"an attribute too long":           {with("ce-subject", strings.Repeat("x", 2000)), "{}", "subject"},
 	} {
 		_, err := trigger.DecodeEvent(c.header, []byte(c.body))
@@ -131,7 +131,7 @@ func TestDecodeEvent_Refuses(t *testing.T) {
 	}
 }
 
-func TestDecodeEvent_SaysWhereItIsNoJSON(t *testing.T) {
+func TestDecodeEvent_ReportsPositionOfSyntaxErrors(t *testing.T) {
 	for _, c := range []struct{ body, message string }{
 		{"{\"specversion\": \"1.0\",\n  \"id\": \"1\"\n  \"source\": \"/s\"}", "line 3, column 3"},
 		{"{\"specversion\": \"1.0\",\n  \"data\": {\"state\": \"up\",}}", "line 2, column 25"},
@@ -141,12 +141,12 @@ func TestDecodeEvent_SaysWhereItIsNoJSON(t *testing.T) {
 	} {
 		_, err := trigger.DecodeEvent(nil, []byte(c.body))
 		if e := wire.AsError(err); err == nil || e.Code != wire.InvalidRequest || !strings.Contains(e.Message, c.message) {
-			t.Errorf("%s\n%v, want a refusal with %q", c.body, err, c.message)
+			t.Errorf("%s\n%v, want an error with %q", c.body, err, c.message)
 		}
 	}
 }
 
-// What we write, by the binding, is what we read; and what the Go SDK reads.
+// An encoded event follows the binding, and both DecodeEvent and the Go SDK decode it to the original.
 func TestEncodeEvent(t *testing.T) {
 	want := fullEvent()
 	h, body, err := trigger.EncodeEvent(want)
@@ -220,7 +220,8 @@ func (m sdkMessage) GetExtension(name string) any {
 	return nil
 }
 
-// Whatever comes is an event that is valid and can be written and read again, or refused as InvalidRequest.
+// Any input either decodes to a valid event that survives a round trip, or is rejected with
+// InvalidRequest.
 func FuzzDecodeEvent(f *testing.F) {
 	f.Add("ce-id", "1", "application/json", []byte(fullJSON))
 	f.Add("Ce-Source", "%zz", "application/cloudevents+json", []byte(fullJSON))
@@ -240,7 +241,7 @@ func FuzzDecodeEvent(f *testing.F) {
 			}
 			header, data, err := trigger.EncodeEvent(e)
 			if err != nil {
-				t.Fatalf("read, and not written: %v\n%s", err, e)
+				t.Fatalf("decoded, but cannot be encoded: %v\n%s", err, e)
 			}
 			again, err := trigger.DecodeEvent(header, data)
 			if err != nil || again.ID() != e.ID() || again.Source() != e.Source() || again.Subject() != e.Subject() || string(again.Data()) != string(e.Data()) {

@@ -8,11 +8,9 @@ import (
 	"muster/wire"
 )
 
-// decodeRequest converts a trigger, an asynchronous request that is stored as a CloudEvent in a
-// JetStream work queue, to the request that a handler expects. The request id, which is the
-// idempotency key, is derived from the event's source and id, so that a redelivered trigger is not
-// applied twice. A valid traceparent attribute in the event overrides the message's traceparent
-// header.
+// decodeRequest converts a trigger to the request that a handler expects. The request id is derived
+// from the event's source and id, so that a redelivered trigger is not applied twice. A valid
+// traceparent attribute in the event overrides the message's traceparent header.
 func decodeRequest(subject string, header map[string][]string, data []byte) (*spec.Inbound, error) {
 	e, err := DecodeEvent(header, data)
 	if err != nil {
@@ -26,8 +24,8 @@ func decodeRequest(subject string, header map[string][]string, data []byte) (*sp
 	in := &spec.Inbound{Subject: subject, Data: padToPosition(data, body), Arrived: time.Now(), Header: map[string][]string{}, Cause: e.ID(), Trigger: true}
 	in.By = wire.ByTrigger + e.Source() // the author that is recorded for any change
 	in.RequestID = wire.TriggerID(e.Source(), e.ID())
-	// Spelled normalizes the case of header names in place. Clone first, because a trigger that
-	// fails is dead-lettered with its original headers.
+	// CanonicalHeaders modifies its argument. Clone first, because a trigger that fails is
+	// dead-lettered with its original headers.
 	sent := spec.CanonicalHeaders(maps.Clone(header))
 	for _, name := range []string{wire.HeaderTimeout, wire.HeaderAPIVersion, wire.HeaderTraceparent, wire.HeaderExpires, wire.HeaderHops} {
 		if v, ok := sent[name]; ok {

@@ -7,7 +7,7 @@ import (
 	"muster/runtime/payload"
 )
 
-func TestTrigger_SaysWhereInItsEventTheRequestIsWrong(t *testing.T) {
+func TestTrigger_ErrorPositionsReferToTheEvent(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ event, message string }{
 		{"{\"specversion\": \"1.0\", \"id\": \"é\",\n \"source\": \"/s\", \"type\": \"t\",\n \"data\": {\"state\": \"up\",\n  \"stat\": 1}}", "line 4, column 3"},

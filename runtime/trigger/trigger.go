@@ -32,8 +32,7 @@ var retryAfter = []time.Duration{time.Second, 2 * time.Second, 5 * time.Second, 
 // it, so without the pad two consecutive failures could appear closer together than retryAfter.
 const retryPad = 50 * time.Millisecond
 
-// Triggers consumes the triggers of one function (NATS service) on this replica (Muster process). A
-// trigger is an asynchronous request in a JetStream work queue, and it runs through the same
+// Triggers consumes the triggers of one function on this replica. A trigger runs through the same
 // handler as a normal request. A trigger that cannot succeed is dead-lettered: moved to the stream
 // MUSTER_DEAD. The outcome determines what happens to the message:
 //
@@ -82,8 +81,8 @@ type Delivery struct {
 	sending       bool        // a retry of the publish is in progress; guarded by triggers.mu
 }
 
-// New returns the trigger consumer for fn. serve is called for each valid trigger, with the op
-// (operation) and the request that the trigger contains, and must not block.
+// New returns the trigger consumer for fn. serve is called for each valid trigger, with the op and
+// the request that the trigger contains, and must not block.
 func New(fn *spec.Function, a *kv.Account, log *slog.Logger, counts *Counts, serve func(*spec.Op, *spec.Inbound, *Delivery)) *Triggers {
 	t := &Triggers{
 		fn: fn, ops: map[string]*spec.Op{}, serve: serve, link: a.Link(), log: log, stream: a.Stream(spec.Triggers), counts: counts,
@@ -154,7 +153,7 @@ func (t *Triggers) Wait() {
 // sendHeartbeats periodically sends in-progress acks for long-running deliveries, which prevents
 // their redelivery. It also retries unsent dead letters. It runs until Wait returns.
 func (t *Triggers) sendHeartbeats() {
-	tick := time.NewTicker(queue.HeartbeatInterval) // the heartbeat interval
+	tick := time.NewTicker(queue.HeartbeatInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -170,7 +169,7 @@ func (t *Triggers) sendHeartbeats() {
 			}
 			t.mu.Unlock()
 			for _, d := range longRunning {
-				d.Heartbeat() // sends the in-progress ack
+				d.Heartbeat()
 			}
 			t.retryUnsent(retryBatchSize)
 			t.attempts.forget(now)
@@ -184,7 +183,7 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 	t.mu.Lock()
 	// Ignore the message if it is in unsent: the trigger has already failed here, and was
 	// redelivered because its in-progress acks were late. Also ignore it if it arrived so late that
-	// the server may have redelivered it to another replica (Held is false).
+	// the server may have redelivered it to another replica.
 	awaitsDeadLetter := t.unsent.byID[d.id()] != nil
 	if awaitsDeadLetter || !d.Owned() {
 		t.mu.Unlock()
@@ -222,7 +221,7 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 
 // Succeed acknowledges the trigger. Call it only after the trigger's change is stored.
 func (d *Delivery) Succeed() {
-	d.Ack() // ack
+	d.Ack()
 	d.triggers.counts.Applied.Add(1)
 	d.finish()
 }
@@ -240,7 +239,7 @@ func (d *Delivery) Fail(e *wire.Error) {
 
 // requeue returns the trigger to the queue for redelivery after the retry delay.
 func (d *Delivery) requeue() {
-	d.Nak(d.retryDelay()) // nak
+	d.Nak(d.retryDelay())
 	d.finish()
 }
 

@@ -50,14 +50,15 @@ func publish(t *testing.T, q *Triggers, id, data string) {
 	t.Helper()
 	m := nats.NewMsg(wire.TriggerSubject("declare", "set"))
 	m.Data = []byte(`{"specversion":"1.0","source":"/test","type":"t","id":"` + id + `","data":` + data + `}`)
-	natstest.Eventually(t, limit, "the stream takes it", func() bool {
+	natstest.Eventually(t, limit, "the stream accepts the trigger", func() bool {
 		_, err := q.link.JS.PublishMsg(t.Context(), m)
 		return err == nil
 	})
 }
 
-// The stream of triggers is made anew while one is in hand. Another one has its number then, and must not end with it.
-func TestTriggers_OneOfAStreamThatIsNoMoreEndsNoOther(t *testing.T) {
+// The triggers stream is recreated while a trigger is in progress. A new trigger then has the same
+// sequence, and the old trigger's ack must not settle it.
+func TestTriggers_AckFromADeletedStreamIsSuppressed(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		old, tried := make(chan *Delivery, 1), make(chan *Delivery, 99)
 		q, _ := startTriggers(t, func(in *spec.Inbound, d *Delivery) {
@@ -72,44 +73,44 @@ func TestTriggers_OneOfAStreamThatIsNoMoreEndsNoOther(t *testing.T) {
 		if err := q.link.JS.DeleteStream(t.Context(), wire.StreamTriggers); err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, limit, "the stream is made anew", func() bool { return !q.stream.Made().Equal(made) })
+		natstest.Eventually(t, limit, "the stream is recreated", func() bool { return !q.stream.Made().Equal(made) })
 		publish(t, q, "2", `{}`)
 		(<-tried).Fail(wire.Errorf(wire.Unavailable, "not now"))
 		first.Succeed()
 		if q.counts.Applied.Load() != 1 {
-			t.Error("the old one is not done")
+			t.Error("the old trigger did not finish")
 		}
 		select {
 		case d := <-tried:
 			d.Succeed()
 		case <-time.After(limit):
-			t.Error("the new one does not come again")
+			t.Error("the new trigger was not redelivered")
 		}
 	})
 }
 
-// A worker that was stopped for so long that another one may have its trigger changes nothing for it, does not bury it, and tells the
-// queue nothing of it.
-func TestTriggers_AStoppedWorkerLeavesThemToOthers(t *testing.T) {
+// A replica that was stalled for so long that another replica may own its trigger does not apply,
+// dead-letter or acknowledge the trigger.
+func TestTriggers_StalledReplicaAbandonsItsTrigger(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		taken := make(chan *Delivery, 9)
 		q, account := startTriggers(t, func(_ *spec.Inbound, d *Delivery) { taken <- d })
 		publish(t, q, "1", `{}`)
 		d := <-taken
-		d.Sign.Add(-int64(queue.AckWait)) // what the clock shows behind it
+		d.Sign.Add(-int64(queue.AckWait)) // simulates a stall
 		if d.Owned() {
-			t.Error("it would be carried out")
+			t.Error("the trigger still counts as owned")
 		}
-		d.Fail(wire.Errorf(wire.InvalidRequest, "as it looked before"))
+		d.Fail(wire.Errorf(wire.InvalidRequest, "an outdated failure"))
 		q.mu.Lock()
 		if len(q.active) != 0 {
-			t.Error("it is not given up")
+			t.Error("the trigger was not abandoned")
 		}
 		q.mu.Unlock()
 		if err := q.link.NC.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, limit, "there is a stream for dead ones", func() bool { return account.Stream(spec.Dead).Usable() == nil })
+		natstest.Eventually(t, limit, "the dead-letter stream exists", func() bool { return account.Stream(spec.Dead).Usable() == nil })
 		for stream, want := range map[string]uint64{wire.StreamTriggers: 1, wire.StreamDead: 0} {
 			s, err := q.link.JS.Stream(t.Context(), stream)
 			if err != nil {
@@ -119,6 +120,6 @@ func TestTriggers_AStoppedWorkerLeavesThemToOthers(t *testing.T) {
 				t.Errorf("%s has %d messages, want %d", stream, got, want)
 			}
 		}
-		(<-taken).Succeed() // it comes again
+		(<-taken).Succeed() // the trigger is redelivered
 	})
 }

@@ -20,9 +20,8 @@ import (
 	"muster/wire"
 )
 
-// A trigger (a queued asynchronous request) is unroutable if its subject matches the consumer of no
-// function (Muster service). A built-in function counts even before its consumer exists. This file
-// moves such triggers to the dead-letter stream.
+// A trigger is unroutable if its subject matches the consumer of no function. A built-in function
+// counts even before its consumer exists. This file moves such triggers to the dead-letter stream.
 //
 // The consumers of a work queue must not overlap, so there cannot be a catch-all consumer. Instead,
 // a periodic scan compares counts. If the stream holds more messages than the consumers have
@@ -118,8 +117,8 @@ func (t *Triggers) pendingOf(ctx context.Context, function string) (pending uint
 }
 
 // deadLetterUnroutable publishes the first trigger on subject to the dead-letter stream, and then
-// deletes the trigger from s. Several replicas (Muster processes) may do this for the same trigger.
-// The server stores the dead letter once, and only the replica whose delete succeeds counts it.
+// deletes the trigger from s. Several replicas may do this for the same trigger. The server stores
+// the dead letter once, and only the replica whose delete succeeds counts it.
 func (t *Triggers) deadLetterUnroutable(ctx context.Context, s jetstream.Stream, subject string) error {
 	request, err := json.Marshal(server.GetRequest{NextFor: subject, Seq: 1})
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // Timing of the KV watches [Follow] and [All]. A consumer can stop delivering without an error, for
 // example when its bucket is recreated. It is therefore replaced when its heartbeats stop, after
 // every reconnect, and as a precaution after consumerLifetime. The lifetime is long, because every
-// hive (managed host) has watches, and a cluster must agree on each consumer that is created.
+// hive has watches, and a cluster must agree on each consumer that is created.
 const (
 	consumerLifetime = 15 * time.Minute
 	watchHeartbeat   = 2 * time.Second
@@ -50,7 +50,7 @@ func All(ctx context.Context, l *link.Link, bucket string, notify func(wire.Revi
 	r.Loop(ctx)
 }
 
-// Observation is one observation of a watched key: its current revision, or the reason why it cannot be read.
+// Observation holds a watched key's current revision, or the reason why the key cannot be read.
 type Observation struct {
 	Revision wire.Revision // the current revision; Absent if the key has no value
 	Stored   time.Time     // when the revision was written, converted to the local clock

@@ -17,7 +17,7 @@ import (
 const limit = 30 * time.Second
 
 // After a lost message Follow rereads the key immediately, without reporting an outage.
-func TestFollow_LooksAgainAfterALossAndTellsNobody(t *testing.T) {
+func TestFollow_RereadsAfterALostMessageWithoutAnError(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := link.New(slog.New(slog.DiscardHandler), func(bool) {})
 		if err := l.Dial(t.Name(), link.URL(natstest.Start(t).URL())); err != nil {
@@ -25,26 +25,26 @@ func TestFollow_LooksAgainAfterALossAndTellsNobody(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = l.Close(context.Background()) })
 		stream := jetstream.StreamConfig{Name: wire.BucketStream("b"), Subjects: []string{wire.BucketSubjects("b")}, MaxMsgsPerSubject: 1}
-		natstest.Eventually(t, limit, "the bucket is there", func() bool {
+		natstest.Eventually(t, limit, "the bucket exists", func() bool {
 			_, err := l.JS.CreateOrUpdateStream(t.Context(), stream)
 			return err == nil
 		})
 		ctx, stop := context.WithCancel(t.Context())
-		sights, ended := make(chan Observation, 16), make(chan struct{})
+		observations, ended := make(chan Observation, 16), make(chan struct{})
 		go func() {
 			defer close(ended)
-			Follow(ctx, l, "b", "k", func(s Observation) { sights <- s })
+			Follow(ctx, l, "b", "k", func(s Observation) { observations <- s })
 		}()
 		t.Cleanup(func() { stop(); <-ended })
 		seen := func(revision uint64) {
 			t.Helper()
 			select {
-			case s := <-sights:
+			case s := <-observations:
 				if s.Blind != nil || s.Revision.Revision != revision {
-					t.Errorf("it sees revision %d, blind: %v", s.Revision.Revision, s.Blind)
+					t.Errorf("got revision %d, error %v", s.Revision.Revision, s.Blind)
 				}
 			case <-time.After(limit):
-				t.Fatalf("revision %d is not seen", revision)
+				t.Fatalf("revision %d was not delivered", revision)
 			}
 		}
 		put := func() {
@@ -63,14 +63,14 @@ func TestFollow_LooksAgainAfterALossAndTellsNobody(t *testing.T) {
 		first := ""
 		for c := range s.ListConsumers(t.Context()).Info() {
 			first = c.Name
-			// The server says that it has sent more than has come.
+			// The server reports more deliveries than have arrived.
 			if err := l.NC.PublishMsg(&nats.Msg{Subject: c.Config.DeliverSubject, Header: nats.Header{
 				"Status": {"100"}, wire.HeaderLastConsumer: {"7"}, wire.HeaderLastStream: {"7"},
 			}}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		natstest.Eventually(t, limit, "another consumer is there", func() bool {
+		natstest.Eventually(t, limit, "the consumer is replaced", func() bool {
 			for c := range s.ListConsumers(t.Context()).Info() {
 				if c.Name != first {
 					return true

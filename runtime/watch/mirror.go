@@ -46,7 +46,7 @@ type Mirror[T any] struct {
 
 	groups sync.Map // group name to []Item[T], sorted by key; stored slices are immutable
 
-	cached atomic.Pointer[staleness] // the last result of Doubt
+	cached atomic.Pointer[staleness] // the last result of Stale
 
 	mu          sync.Mutex
 	state       syncState                     // progress of the current round, and whether the mirror is up to date
@@ -95,7 +95,7 @@ func NewMirror[T any](l *link.Link, bucket, filter string, leader Leader, parse 
 
 // OnInternalKey sets a callback for internal keys: keys with a token that is not a valid name (see
 // [wire.ValidName]). The mirror does not store such keys. The callback receives each revision and
-// the local time at which it was written, and must not block. Call Own before Run.
+// the local time at which it was written, and must not block. Call OnInternalKey before Run.
 func (m *Mirror[T]) OnInternalKey(onInternal func(r wire.Revision, stored time.Time)) {
 	m.onInternal = onInternal
 }

@@ -8,13 +8,11 @@ import (
 	"muster/wire"
 )
 
-// This file stores the contents of a Mirror, the in-memory copy of a KV bucket. Each key is an
-// Item. Keys that share their first dot-separated token form a group, which is a sorted,
-// copy-on-write slice, so that readers normally need no lock. m.merged returns that slice.
+// This file stores the contents of a Mirror. Each key is an Item. Keys that share their first
+// dot-separated token form a group, which is a sorted, copy-on-write slice, so that readers
+// normally need no lock. m.merged returns that slice.
 //
-// The mirror reads the bucket in numbered rounds, each with a new consumer. Each round delivers a
-// snapshot (the last revision of every key) and then live updates. A revision with Marker set is a
-// delete marker, and yields an Item with Gone set.
+// A revision with Marker set is a delete marker, and yields an Item with Gone set.
 
 // apply processes one revision that was received in the given round. stored is when the revision
 // was written, on the local clock.

@@ -15,7 +15,7 @@ import (
 
 // Around the largeGroup threshold, reads return every update, and slices returned earlier never
 // change.
-func TestMirror_ReadsAllThatWasHeard(t *testing.T) {
+func TestMirror_ReadsReturnEveryUpdate(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		m := &Mirror[string]{parse: func([]byte) (string, error) { return "", nil }}

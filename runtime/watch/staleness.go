@@ -7,8 +7,7 @@ import (
 	"muster/runtime/server"
 )
 
-// staleness is a cached result of [Mirror.Stale], the check of whether a Mirror (an in-memory copy
-// of a KV bucket) may be out of date.
+// staleness is a cached result of [Mirror.Stale].
 type staleness struct {
 	checkedAt time.Time
 	since     time.Time // when the mirror was last known to be up to date
@@ -20,9 +19,9 @@ type staleness struct {
 // on the connection needs.
 const stalenessCacheTTL = time.Millisecond
 
-// Stale is the mirror's staleness check. It returns nil if the mirror counts as up to date (see
-// checkStale), and otherwise the reason why it may be stale. since is when the mirror was last
-// known to be up to date, or zero if the bucket was never read completely.
+// Stale returns nil if the mirror counts as up to date (see checkStale), and otherwise the reason
+// why it may be stale. since is when the mirror was last known to be up to date, or zero if the
+// bucket was never read completely.
 func (m *Mirror[T]) Stale(now time.Time) (since time.Time, err error) {
 	if cached := m.cached.Load(); cached != nil && now.Sub(cached.checkedAt).Abs() < stalenessCacheTTL {
 		return cached.since, cached.err
@@ -32,7 +31,7 @@ func (m *Mirror[T]) Stale(now time.Time) (since time.Time, err error) {
 	return since, err
 }
 
-// checkStale is Doubt without the cache. The mirror is up to date if it has read the whole bucket
+// checkStale is Stale without the cache. The mirror is up to date if it has read the whole bucket
 // on the current connection, has had a message or heartbeat within mirrorIdleTimeout, is at most
 // mirrorMaxLag behind the stream leader, and the last poll of that leader succeeded.
 func (m *Mirror[T]) checkStale(now time.Time) (since time.Time, err error) {
@@ -56,8 +55,7 @@ func (m *Mirror[T]) checkStale(now time.Time) (since time.Time, err error) {
 		return s.caughtUpAt, m.errLagging()
 	}
 	// A server that is partitioned from its cluster keeps sending heartbeats for its own outdated
-	// copy, so heartbeats are not enough. The stream leader is also polled for its last sequence,
-	// and Told returns the result of the latest poll.
+	// copy, so heartbeats are not enough. The stream leader is also polled for its last sequence.
 	if leader := m.leader.Told(); leader.Err != nil {
 		return earlier(leader.Asked, s.confirmedAt), leader.Err // Asked is the time of the last successful poll
 	}

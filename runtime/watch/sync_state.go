@@ -6,13 +6,10 @@ import (
 	"muster/runtime/server"
 )
 
-// syncState tracks whether a [Mirror], the in-memory copy of a KV bucket, is up to date.
+// syncState tracks whether a [Mirror] is up to date.
 //
-// The mirror reads the bucket in rounds. Each round uses a new consumer, which delivers the last
-// revision of every key (the snapshot) and then live updates. The consumer may run on a server that
-// lags behind the stream leader, and its heartbeats cover only that server's copy. Progress is
-// therefore compared with the leader's position, a [server.Tip]: Last is the stream's last
-// sequence, Asked is the time of the request, and Alone means that the stream is not replicated.
+// A round's consumer may run on a server that lags behind the stream leader, and its heartbeats
+// cover only that server's copy. Progress is therefore compared with the leader's position.
 type syncState struct {
 	synced        bool      // a snapshot was loaded, and keys missing from it were removed
 	err           error     // why synced is false; nil if no round has failed since the last snapshot

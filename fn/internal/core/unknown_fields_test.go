@@ -54,7 +54,7 @@ func TestUnknownFieldsSurvive(t *testing.T) {
 	}
 }
 
-// Whatever else is stored, the older build must read back exactly what its handler has left.
+// Regardless of unknown fields, the older build must read back exactly what its handler has left.
 func FuzzUnknownFieldsDoNotAlterKnownOnes(f *testing.F) {
 	f.Add([]byte(`{"x":[1],"name":"","one":null,"list":[{"n":1,"x":1},{"n":1}],"by_key":{"a":{"x":1},"b":null}}`), byte(15))
 	f.Add([]byte(`{"list":[],"by_key":{},"one":{}}`), byte(5))

@@ -41,8 +41,8 @@ func (h *host) userAdvice() string {
 	return strings.TrimSpace(advice + " function:" + h.def.Name + " " + h.def.Grants().Flags())
 }
 
-// requestStorage has the registry create the function's streams before the replica looks for them,
-// so that a first start logs no warnings. If it fails, the replica's reports repeat the request.
+// requestStorage has the registry create the function's streams before the replica polls them, so
+// that a first start logs no warnings. If it fails, the replica's reports repeat the request.
 func requestStorage(ctx context.Context, bus *runtime.Bus, function string) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -10,7 +10,7 @@ import (
 	"muster/wire"
 )
 
-// PendingTriggers returns the number of triggers (queued requests) in the backup.
+// PendingTriggers returns the number of triggers in the backup.
 func (f *File) PendingTriggers() uint64 {
 	for _, s := range f.streams {
 		if s.config.Name == wire.StreamTriggers {

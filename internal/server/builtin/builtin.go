@@ -1,7 +1,6 @@
-// Package builtin is the table of Muster's built-in functions. A function is a NATS service, defined by
-// a [runtime.Function] value that lists its operations and the buckets that it uses. Start with
-// [Serving], which builds functions that can handle requests. [Values] returns only their
-// definitions.
+// Package builtin is the table of Muster's built-in functions. Each is defined by a
+// [runtime.Function] value that lists its ops and the buckets that it uses. Start with [Serving],
+// which builds functions that can handle requests. [Values] returns only their definitions.
 //
 // Everything that enumerates functions is derived from this table: serving, NATS permissions,
 // buckets and streams, API documents, and the command line. To add a function to the product, add
@@ -45,18 +44,17 @@ type Process struct {
 
 // table has one entry per function, in the order in which functions are listed everywhere:
 //
-//   - declare stores the desired state of hives (managed hosts) in the bucket Wanted, and compares
-//     it with the state that the hives write to the bucket Reported
-//   - join assembles sleds (servers) into racks
+//   - declare stores the desired state of hives in the bucket Wanted, and compares it with the
+//     state that the hives write to the bucket Reported
+//   - join assembles sleds into racks
 //   - resolve provides service discovery
 //   - rollout applies a change to many hives in steps
 //   - app keeps an agent running on all hives with certain labels
 //   - file and secret store what agents' configs refer to
 //   - registry supports the custom functions that users write
 //
-// A dependency named Ask sends a NATS request and decodes the reply. A bucket's Now method returns
-// the time on the NATS server's clock. A [wire.Baseboard] identifies a sled. Bucket definitions in
-// package runtime, such as runtime.Wanted, are aliases of those in package spec.
+// A dependency named Ask sends a NATS request and decodes the reply. Bucket definitions in package
+// runtime, such as runtime.Wanted, are aliases of those in package spec.
 var table = []entry{
 	newEntry(declare.New, func(p Process) declare.Deps {
 		return declare.Deps{

@@ -8,8 +8,9 @@ import (
 	"muster/wire"
 )
 
-// Triggers for a function that is not known to take any are buried, even while it only does not run.
-func TestTriggerable_AreAllThatChangeState(t *testing.T) {
+// The triggers of a function that wire.Triggerable omits are dead-lettered whenever it has no
+// consumer, even if it merely has not started yet.
+func TestTriggerable_ListsFunctionsThatChangeState(t *testing.T) {
 	for _, fn := range Values() {
 		changes := slices.ContainsFunc(fn.Ops, func(o runtime.Op) bool { return o.Triggerable() })
 		if changes == wire.IsStray(wire.TriggerSubject(fn.Name, "op")) {

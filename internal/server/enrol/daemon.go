@@ -24,7 +24,7 @@ import (
 	"muster/wire"
 )
 
-// This file enrols the daemons of managed machines, which keep their identity in their store.
+// This file enrols hives and sleds, which keep their identity in their store.
 
 // TokenVariable is the environment variable that holds a token.
 const TokenVariable = "MUSTER_TOKEN"
@@ -121,7 +121,7 @@ func (f *Flags) read() (*users.Token, error) {
 var errEmptyFile = errors.New("--token-file: the file is empty")
 
 // ignoreUnusable returns the token that read returned with err, or nil if the daemon cannot use it. An
-// enrolled daemon needs no token, so it must start whatever has become of the file or variable. Only
+// enrolled daemon needs no token, so it must start regardless of the state of the file or variable. Only
 // another machine's token in --token is passed on to be refused, because --store is then likely wrong.
 func (f *Flags) ignoreUnusable(d Daemon, saved *Identity, token *users.Token, err error) *users.Token {
 	if token != nil && f.Token == "" {

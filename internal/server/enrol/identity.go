@@ -1,6 +1,5 @@
 // Package enrol redeems a token from `muster user add`, and saves the resulting user as a NATS
-// context: the file from which muster, the nats tool and Go programs get their connection
-// settings. Start with [Enrol].
+// context. Start with [Enrol].
 package enrol
 
 import (

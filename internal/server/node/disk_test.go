@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// A test write succeeds beside one damaged file, and says nothing while it hangs.
+// A test write succeeds despite one damaged file, and has no result while it hangs.
 func TestCheckDisk_FailsWithoutAFailedTestWrite(t *testing.T) {
 	t.Parallel()
 	members, err := ParseMembers("127.0.0.1", nil)

@@ -40,7 +40,7 @@ type Config struct {
 	Log          *slog.Logger
 	// Restart is called with [ErrRestart] when the process should stop the node and exit.
 	Restart context.CancelCauseFunc
-	// OnSetup is told what [Node.Join] is waiting for.
+	// OnSetup is called with the reason why [Node.Join] is waiting.
 	OnSetup func(cause error)
 
 	Restore      *backup.File                       // nil unless a new cluster begins with a backup

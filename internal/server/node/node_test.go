@@ -62,7 +62,7 @@ func TestChooseFounder(t *testing.T) {
 	}
 }
 
-// Whatever a crash leaves of the copy, the node gets a prefix of the log, and can append to it.
+// After any damage to the copy by a crash, the node gets a prefix of the log, and can append to it.
 func TestLogCopy_Damage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "copy")
 	open := func() (c *logCopy, got string) {

@@ -17,8 +17,8 @@ import (
 
 const (
 	pollInterval = time.Second
-	// staleAfter is how long a node may go without confirming its users. A starting node admits
-	// nobody for that long, unless it catches up, and a running one then fails its readiness check.
+	// staleAfter is how long a node may go without confirming its users. A starting node admits no
+	// users for that long, unless it catches up, and a running one then fails its readiness check.
 	staleAfter = 10 * time.Second
 )
 

@@ -30,7 +30,7 @@ const (
 // confirmTimeout is how long a node waits for the others to apply a change.
 const confirmTimeout = 1800 * time.Millisecond
 
-// maxHandlers limits the concurrent requests of one operation. Further ones are told to retry.
+// maxHandlers limits the concurrent requests of one operation. Further requests get a retryable error.
 const maxHandlers = 64
 
 func peerSubject(op string, index int) string { return users.Subject(op, fmt.Sprint(index)) }

@@ -18,14 +18,14 @@ import (
 
 // This file sets up a new cluster. Functions create any bucket that is missing, so none may run
 // before a restore has finished. The nodes therefore wait until all have met, choose one of them to
-// do the setup, and start their functions once the users log says that it is done.
+// do the setup, and start their functions once the users log records that it is done.
 
 // hello is what a node tells the others before the cluster is set up.
 type hello struct {
 	Nodes       []string `json:"nodes"`
 	Initialized bool     `json:"initialized"`
 	Restored    string   `json:"restored,omitzero"` // ID of the backup that its data began with
-	Backup      string   `json:"backup,omitzero"`   // ID of the backup that it was told to restore
+	Backup      string   `json:"backup,omitzero"`   // ID of the backup that it is configured to restore
 	Restoring   bool     `json:"restoring,omitzero"`
 
 	MaxFileStore int64 `json:"max_file_store,omitzero"`
@@ -71,7 +71,7 @@ func chooseFounder(m Members, hellos []*hello) (founder int, err error) {
 	return founder, nil
 }
 
-// errSettingUp is no fault, however long it lasts, because the setup may restore a large backup.
+// errSettingUp is not a fault, however long it lasts, because the setup may restore a large backup.
 var errSettingUp = errors.New("is setting up the cluster")
 
 // Join returns once the cluster is set up, and so may run its functions. That is immediate if the
@@ -216,8 +216,8 @@ func (n *Node) restore(ctx context.Context) error {
 }
 
 // EnsureAdmin makes sure that the store holds the context of a valid admin, and returns its path.
-// Each node has its own. If that admin was revoked, the node enrols a new key, so whoever controls
-// a node cannot be locked out.
+// Each node has its own. If that admin was revoked, the node enrols a new key, so the node's owner
+// cannot be locked out.
 func (n *Node) EnsureAdmin(ctx context.Context) (string, error) {
 	id := enrol.Identity{
 		File: n.store.path(adminFile), Role: role.Role{Kind: role.Admin, Names: []string{fmt.Sprint("node", n.Self+1)}}, Cluster: n.cluster(),

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestStartupLog_WarnsOnlyOfTrouble(t *testing.T) {
+func TestStartupLog_WarnsOnlyOfFaults(t *testing.T) {
 	for _, c := range []struct {
 		message         string
 		starting, later bool // whether it is logged
@@ -32,7 +32,7 @@ func TestStartupLog_WarnsOnlyOfTrouble(t *testing.T) {
 	}
 }
 
-func TestServerLogger_AClientsTextIsNoWriteError(t *testing.T) {
+func TestServerLogger_ClientTextIsNotAWriteError(t *testing.T) {
 	l := &serverLogger{log: slog.New(slog.DiscardHandler), writeFailed: func(message string) { t.Errorf("reported %q", message) }}
 	l.Errorf("%s - %s", "cid:5", "Critical write error")
 }

@@ -22,8 +22,8 @@ import (
 // reservations exceed its limits, so a node may start with higher limits, lower the reservations, and
 // then apply the flag to the functions' account.
 
-// usersReserve is storage that only the users log may use. The functions reach their account's
-// limit before the server reaches its own, so an admin can still revoke whoever filled the store.
+// usersReserve is storage that only the users log may use. The functions reach their account's limit
+// before the server reaches its own, so an admin can still revoke the user that filled the store.
 const usersReserve = 256 << 20
 
 // joiningStorage is what a node with an empty store can reserve. Its cluster may have had a higher

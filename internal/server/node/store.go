@@ -79,7 +79,7 @@ func openStore(c Config) (*store, error) {
 	s := &store{dir: c.Store}
 	_, _, err := s.inspect(c)
 	if errors.Is(err, syscall.EIO) {
-		return nil, err // not a usage error, after which the unit would give up
+		return nil, err // not a usage error, after which systemd would not restart the node
 	} else if err != nil {
 		return nil, exit.With(exit.Usage, err)
 	}

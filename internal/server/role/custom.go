@@ -11,9 +11,9 @@ import (
 	"muster/wire"
 )
 
-// This file places custom functions, which users write, in a NATS account of their own. It has no
-// JetStream: their streams are in AccountInside, and each function's permissions select its own from
-// the imports. A reply that a function misdirects stays in its account, like those of AccountOutside.
+// This file places custom functions in a NATS account of their own. It has no JetStream: their
+// streams are in AccountInside, and each function's permissions select its own from the imports. A
+// reply that a function misdirects stays in its account, like those of AccountOutside.
 //
 // Callers in AccountOutside reach a function through a service import. AccountInside may import
 // nothing (see [spec.AccountBoundary]), so AccountCustom imports its admins' requests as a stream instead.

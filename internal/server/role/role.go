@@ -27,8 +27,7 @@ type Role struct {
 	Grants custom.Grants // of a custom function; not part of its identity
 }
 
-// Role kinds. A function is one of Muster's NATS services, and a trigger is an asynchronous request
-// that is queued in a stream.
+// Role kinds.
 const (
 	Function = wire.Functions // serves one function, or all of them
 	Operator = "operator"     // sends any request
@@ -38,8 +37,8 @@ const (
 	Admin    = "admin"        // has full access to the functions' account, for manual repairs
 	Backend  = "backend"      // registers and renews service discovery entries
 	Listener = "listener"     // reads the events stream through one durable consumer
-	Hive     = wire.Hive      // a managed host
-	Sled     = wire.Sled      // a server in a rack, named by part and serial number
+	Hive     = wire.Hive
+	Sled     = wire.Sled // named by part and serial number
 )
 
 // Kinds lists all role kinds.

@@ -167,8 +167,8 @@ func Request[Out, In any](ctx context.Context, nc *nats.Conn, subject string, bo
 // ErrUnmanaged means that a connection is not to `muster server`.
 var ErrUnmanaged error = &Refusal{Invalid, "these NATS servers are not run by muster server; manage their users with muster perms"}
 
-// Account is the NATS account that holds the log. Whoever can write the log is an admin, so it is
-// out of the functions' reach.
+// Account is the NATS account that holds the log. Write access to the log amounts to admin rights,
+// so the log is out of the functions' reach.
 const Account = "MUSTER_USERS"
 
 // CheckManaged returns ErrUnmanaged unless nc, which is named AdminConnection, is in Account.

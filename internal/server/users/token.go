@@ -14,8 +14,8 @@ import (
 	"muster/internal/textfile"
 )
 
-// Token is everything that a host or person needs to enrol. Only its holder has the secret; the
-// cluster stores a hash of it.
+// Token holds everything that an enrolment needs. Only its holder has the secret; the cluster
+// stores a hash of it.
 type Token struct {
 	Secret [secretLen]byte
 	Role   string // a role, or AnyHive

@@ -17,11 +17,9 @@ import (
 	"muster/wire"
 )
 
-// The events stream is a JetStream stream that sources KV buckets, so that each write to a bucket
-// becomes an event. A [Source] is this process's state for one such bucket. The stream copies a
-// bucket by sequence (revision): it always waits for the sequence after the last one that it
-// copied. A bucket that was restored, was recreated or lost its newest revisions reuses sequences
-// that count as copied, so writes with those sequences would never become events.
+// The events stream copies a bucket by sequence: it always waits for the sequence after the last
+// one that it copied. A bucket that was restored, was recreated or lost its newest revisions reuses
+// sequences that count as copied, so writes with those sequences would never become events.
 //
 // A bucket is aligned if its next write gets a sequence that has not been copied. Each process that
 // writes to the bucket verifies this after each reconnect, and whenever the bucket's last sequence

@@ -7,10 +7,9 @@ import (
 	"time"
 )
 
-// progress records how far the events stream has copied the revisions of one KV bucket. That stream
-// has the bucket as a JetStream source, and turns each revision into an event. Writers consult
-// progress so that they do not evict a revision from the bucket's history before it is copied. A
-// report is the source's position according to the events stream's info, which this process polls.
+// progress records how far the events stream has copied the revisions of one KV bucket. Writers consult
+// progress so that they do not evict a revision from the bucket's history before it is copied. A report
+// is the source's position according to the events stream's info, which this process polls.
 type progress struct {
 	copied  atomic.Uint64 // every revision up to this sequence has been copied; unsourced if the bucket is no source
 	era     atomic.Uint64 // incremented when copied is reset or moves backwards, so that readers discard earlier values
@@ -79,7 +78,7 @@ func (p *progress) addCheckpoint(now time.Time) {
 
 // estimate returns how far the bucket has been copied, for servers too old to report the source's
 // position. If the source's lag is at most maxEstimateLag, every revision that existed at the
-// source's last activity counts as copied; otherwise the previous estimate stands. requestedAt is
+// source's last activity counts as copied; otherwise the previous estimate is kept. requestedAt is
 // when the source's info was requested, and source.Active is the time since that activity, or
 // negative if there was none.
 func (p *progress) estimate(requestedAt time.Time, source *sourceInfo) uint64 {

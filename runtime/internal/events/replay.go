@@ -15,10 +15,6 @@ import (
 	"muster/wire"
 )
 
-// The events stream is a JetStream stream that sources Muster's KV buckets, so that each write
-// becomes a CloudEvents event. It always continues after the last bucket sequence (revision) that
-// it copied. A Source is this process's state for one such bucket.
-
 // replaySkipped produces events for writes that the events stream skipped. After a KV bucket's
 // sequence has gone backwards, for example through a restore, its writes reuse sequences that the
 // events stream has already copied. replaySkipped finds those writes and writes the current value

@@ -16,11 +16,9 @@ import (
 	"muster/wire"
 )
 
-// The events stream turns each revision of Muster's KV buckets into an event, by copying the
-// buckets through JetStream sourcing. A [Tracker] monitors that stream, and has a [Source] for each
-// bucket. Before version 2.14, nats-server cannot copy a message that has a rollup header, such as
-// the marker that `nats kv purge` writes. It retries that message forever, and no later revision of
-// the bucket becomes an event.
+// Before version 2.14, nats-server cannot copy a message that has a rollup header, such as the
+// marker that `nats kv purge` writes. It retries that message forever, and no later revision of the
+// bucket becomes an event.
 //
 // This file replaces such a message with a copy that lacks the header. The buckets forbid deleting
 // messages, so only another rollup can remove the original. The replacement is therefore a batch of

@@ -14,17 +14,13 @@ import (
 	"muster/wire"
 )
 
-// Source is this process's state for one KV bucket that is a source of the events stream, the
-// JetStream stream that copies each revision of the bucket and presents it as an event. The code
+// Source is this process's state for one KV bucket that is a source of the events stream. The code
 // that accesses the bucket must call AfterPoll after each poll of the bucket's stream info, and
 // AfterRead and AfterWrite after each read and write of a key.
 //
-// The events stream always copies the sequence after the last one that it copied. A bucket that was
-// restored or recreated reuses sequences, and writes with a reused sequence would never become
-// events. A bucket is aligned if its next write gets a sequence that has not been copied yet. Source
-// watches for evidence that the bucket's sequence has gone backwards, and then verifies the
-// alignment before the next write. It repairs a misaligned bucket by writing filler messages until
-// the sequence has caught up.
+// Source watches for evidence that the bucket's sequence has gone backwards, and then verifies the
+// alignment (see align.go) before the next write. It repairs a misaligned bucket by writing filler
+// messages until the sequence has caught up.
 //
 // For a bucket without an event type, a Source never delays a write and writes no filler.
 type Source struct {

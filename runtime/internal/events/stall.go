@@ -13,7 +13,6 @@ import (
 	"muster/wire"
 )
 
-// The events stream holds a copy of every write to some KV buckets, made by JetStream sourcing.
 // When a server fails, sourcing can stall for half a minute or more, because the events stream's
 // leader waits for the failed server and then backs off. Writes to frequently written keys stall
 // too, because Muster holds back a write that would evict an uncopied revision from the key's

@@ -14,7 +14,7 @@ func TestStall(t *testing.T) {
 		}
 	}
 	if len(asked) < 5 || len(asked) > 14 {
-		t.Errorf("asked for another leader after %v", asked)
+		t.Errorf("requested an election after %v", asked)
 	}
 	for i, d := range asked {
 		least, most := minStallDelay, 2*minStallDelay
@@ -24,11 +24,11 @@ func TestStall(t *testing.T) {
 			most = 2 * least
 		}
 		if d < least || d > most+time.Second {
-			t.Errorf("asked after %v, the last time %v before; want %v to %v", asked[i], d, least, most)
+			t.Errorf("requested after %v, %v after the previous request; want %v to %v", asked[i], d, least, most)
 		}
 	}
 	now = now.Add(time.Hour)
 	if s.due(true, now) || s.due(false, now) || s.due(false, now.Add(minStallDelay-1)) || !s.due(false, now.Add(2*minStallDelay)) {
-		t.Error("what runs again and stands still again is not looked at anew")
+		t.Error("a stall after a recovery did not restart the timer")
 	}
 }

@@ -15,10 +15,8 @@ import (
 	"muster/wire"
 )
 
-// The events stream records the revisions of Muster's KV buckets as events, by copying them with
-// JetStream sourcing. A Source tracks one such bucket. This file decodes the two JetStream API
-// replies that show how far the bucket has been copied: the events stream's info, and the last
-// event that was copied from the bucket.
+// This file decodes the two JetStream API replies that show how far a bucket has been copied: the
+// events stream's info, and the last event that was copied from the bucket.
 
 // levelSourceSeq is the JetStream API level (nats-server 2.15) from which stream info includes each
 // source's sequence. Such a server also detects by itself that a source was recreated.

@@ -19,10 +19,9 @@ import (
 )
 
 // Tracker finds out how far the events stream has copied each of its source KV buckets, and passes
-// that progress on to each bucket's [Source]. The events stream is a JetStream stream that sources
-// the buckets, so that every revision becomes an event. A write waits for that progress if it would
-// evict an uncopied revision from its key's history. To find the last copied sequence, the Tracker
-// uses the best method available:
+// that progress on to each bucket's [Source]. A write waits for that progress if it would evict an
+// uncopied revision from its key's history. To find the last copied sequence, the Tracker uses the
+// best method available:
 //
 //  1. From nats-server 2.15 on (API level levelSourceSeq), the stream's info includes each source's
 //     sequence.
@@ -202,9 +201,9 @@ func (t *Tracker) updateSources(info *streamInfo, requestedAt time.Time) {
 }
 
 // checkReadPermission sets canRead from the NATS user's permissions, once per connection. If the
-// user may not even request its permissions (link.Refused), canRead becomes false. If the request
-// fails for any other reason, canRead also becomes false, but only until the next call, which
-// repeats the request. checked is false in that case, and if ctx ends first.
+// user may not even request its permissions (link.DeniedPublish), canRead becomes false. If the
+// request fails for any other reason, canRead also becomes false, but only until the next call,
+// which repeats the request. checked is false in that case, and if ctx ends first.
 func (t *Tracker) checkReadPermission(ctx context.Context) (checked bool) {
 	connection, start := t.link.Changes.Load(), time.Now()
 	if t.permLock.Acquire(ctx, 1) != nil {

@@ -13,7 +13,7 @@ import (
 
 // Replaying skipped writes needs permission to read events. One lost reply must not count as a
 // denial for the rest of the connection.
-func TestAskMayRead_NoAnswerIsNoRefusal(t *testing.T) {
+func TestCheckReadPermission_TimeoutIsNotADenial(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		proxy := natstest.StartProxy(t, natstest.Start(t).URL())
 		l := link.New(slog.New(slog.DiscardHandler), func(bool) {})
@@ -26,12 +26,12 @@ func TestAskMayRead_NoAnswerIsNoRefusal(t *testing.T) {
 			return bytes.Contains(m, []byte(`"account"`)) && !bytes.HasPrefix(m, []byte("INFO"))
 		})
 		if s.checkReadPermission(t.Context()) || s.canRead.Load() {
-			t.Fatal("known without an answer")
+			t.Fatal("the permission counts as checked without a reply")
 		}
 		proxy.HoldToClient(nil)
-		natstest.Eventually(t, 30*time.Second, "an answer comes in time", func() bool { return s.checkReadPermission(t.Context()) })
+		natstest.Eventually(t, 30*time.Second, "the permission check succeeds", func() bool { return s.checkReadPermission(t.Context()) })
 		if !s.canRead.Load() {
-			t.Error("a user who may do everything may not read events")
+			t.Error("an unrestricted user may not read events")
 		}
 	})
 }
