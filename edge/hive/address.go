@@ -6,10 +6,9 @@ import (
 	"strings"
 )
 
-// This file determines the address of the hive (this host's daemon): the host name or IP address at
-// which clients reach the agents (programs) that the hive runs. Agents receive the address as
-// MUSTER_ADDRESS, and it is the default host of the addresses that the hive registers for them in
-// service discovery.
+// This file determines the address of the hive: the host name or IP address at which clients reach
+// its agents. Agents receive the address as MUSTER_ADDRESS, and it is the default host of the
+// addresses that the hive registers for them in service discovery.
 
 // localAddress returns the local IP address of the connection to NATS, or "" while there is none.
 func (c Config) localAddress() string {
@@ -32,28 +31,27 @@ func (h *Hive) learnAddress(local string) {
 	h.setAddress(local)
 }
 
-// setAddress sets the address in effect, and queues an update of all service registrations
-// (h.leases, by agent name).
+// setAddress sets the address in effect, and queues an update of all service registrations.
 func (h *Hive) setAddress(host string) {
 	h.address = host
-	if h.store != nil { // nil if the hive has no data directory
+	if h.store != nil {
 		h.store.Address = host
 	}
-	if h.runner != nil { // nil unless the hive runs agents as its own processes
+	if h.runner != nil {
 		h.runner.SetAddress(host)
 	}
 	for name := range h.leases {
 		h.plan.RefreshLease(name)
 	}
 	for _, name := range h.plan.Agents() {
-		h.restartIfMoved(name)
+		h.restartIfAddressChanged(name)
 	}
 }
 
-// restartIfMoved schedules a restart of an agent that may be listening on an earlier address of the
-// hive. A paused agent is restarted when it is resumed, and one with a change in progress is examined
-// again when that has finished.
-func (h *Hive) restartIfMoved(name string) {
+// restartIfAddressChanged schedules a restart of an agent that may be listening on an earlier
+// address of the hive. A paused agent is restarted when it is resumed, and one with a change in
+// progress is examined again when that has finished.
+func (h *Hive) restartIfAddressChanged(name string) {
 	if config, ok := h.plan.Restartable(name); ok && h.runner != nil && h.runner.AddressChanged(name, config) {
 		h.Log.Info("the agent needs a restart because the hive's address has changed", "agent", name, "address", h.address)
 		h.plan.ProcessOutdated(name)

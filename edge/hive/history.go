@@ -16,23 +16,22 @@ import (
 	"muster/wire"
 )
 
-// This file verifies "replaces" values against the history of the hive's declaration. The hive is
-// the daemon that runs a host's agents (workloads), and its declaration is their desired state,
-// stored as one key in a NATS bucket. When an agent is destroyed and created again under the same
-// name, its "replaces" field holds the last revision that contained its predecessor, and the hive
-// deletes the predecessor's data. In a declaration that was copied from another bucket, "replaces"
-// refers to that bucket's revisions, so the hive must not delete data because of it.
+// This file verifies "replaces" values against the history of the hive's declaration. When an agent
+// is destroyed and created again under the same name, its "replaces" field holds the last revision
+// that contained its predecessor, and the hive deletes the predecessor's data. In a declaration
+// that was copied from another bucket, "replaces" refers to that bucket's revisions, so the hive
+// must not delete data because of it.
 
 // historyTimeout limits one attempt to read an old revision of the declaration.
 const historyTimeout = 5 * time.Second
 
-// keptInDoubt is the notice for an agent whose "replaces" value cannot be checked.
-const keptInDoubt = "its data was kept, but may be that of an earlier agent of this name, because the declaration's history is too short to tell; " +
+// unverifiedDataNotice is the notice for an agent whose "replaces" value cannot be checked.
+const unverifiedDataNotice = "its data was kept, but may be that of an earlier agent of this name, because the declaration's history is too short to tell; " +
 	"check the data, and only if it is unwanted, destroy the agent and create it again"
 
-// verifyReplacements starts reading the history for the next "replaces" value that h.plan, the
-// hive's state machine, needs to have verified. One read runs at a time. After a failure, the value
-// stays unverified, and a later call retries it no sooner than minRetryDelay.
+// verifyReplacements starts reading the history for the next "replaces" value that the plan needs
+// to have verified. One read runs at a time. After a failure, the value stays unverified, and a
+// later call retries it no sooner than [plan.MinRetryDelay].
 func (h *Hive) verifyReplacements(ctx context.Context) {
 	if h.verifying {
 		return
@@ -54,8 +53,8 @@ func (h *Hive) verifyReplacements(ctx context.Context) {
 			}
 			for _, name := range h.plan.Verify(replaces, past) {
 				if past.MayHaveEvicted(replaces) {
-					h.Log.Warn(keptInDoubt, "agent", name, "replaces", replaces)
-					h.plan.RecordNotice(name, keptInDoubt, h.now())
+					h.Log.Warn(unverifiedDataNotice, "agent", name, "replaces", replaces)
+					h.plan.RecordNotice(name, unverifiedDataNotice, h.now())
 				} else {
 					h.Log.Warn(`ignoring "replaces": it was not written by a create in this bucket`, "agent", name, "replaces", replaces)
 				}
@@ -68,15 +67,13 @@ func (h *Hive) verifyReplacements(ctx context.Context) {
 // readHistory returns the first revision of the hive's declaration at or after from. It needs the
 // same permissions as watching the declaration.
 func (h *Hive) readHistory(ctx context.Context, from uint64) (past plan.PastRevision, err error) {
-	l, err := link.Over(h.Bus.Conn()) // wraps the NATS connection
+	l, err := link.Over(h.Bus.Conn())
 	if err != nil {
 		return past, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
 	errFound := errors.New("found") // stops the reader after the first entry
-	// A Hearing is an ephemeral consumer. It passes each message to Take, and fails if the server
-	// sends nothing for the duration of Silence. BucketWanted holds the declarations.
 	reader := watch.Consumer{
 		Kind: "watch", Stream: wire.BucketStream(wire.BucketWanted), Filter: wire.KeySubject(wire.BucketWanted, h.Name),
 		Policy: jetstream.DeliverByStartSequencePolicy, From: from, Silence: historyTimeout,

@@ -1,6 +1,5 @@
-// Package hive implements the hive, the daemon that manages the agents (long-running programs) of
-// one host. It watches the hive's declaration, which is the desired state of those agents in a NATS
-// key-value bucket, reconciles the agents with it, and writes a status report to another bucket.
+// Package hive implements the hive process. It watches the hive's declaration, reconciles the
+// agents with it, and writes the hive's report.
 //
 // The hive never acts on missing information: while the declaration is absent, unreadable or
 // unreachable, agents are left unchanged. A watch can stop without an error, so the hive also
@@ -66,9 +65,7 @@ type Config struct {
 }
 
 // Function describes the keys and subjects that the named hive uses, from which its NATS
-// permissions are derived. A function is Muster's definition of a NATS service; a hive is no
-// micro service, and has no ops. Added marks a permission that is missing if the
-// hive's NATS user was created by an older release.
+// permissions are derived. A hive is no micro service, and has no ops.
 func Function(name string) runtime.Function {
 	return runtime.Function{
 		Name: wire.Hive, Instance: []string{name}, Version: "1.0.0", Description: "a hive: applies its declaration and reports its status",
@@ -101,7 +98,7 @@ type Hive struct {
 	plan    *plan.Plan
 	store   *localStore      // nil without Config.Store
 	runner  *runner.Runner   // nil unless the hive runs agents as its own processes
-	found   []runner.Adopted // agents left by an earlier hive process
+	adopted []runner.Adopted // agents left by an earlier hive process
 	reports reportState
 
 	address        string // Config.Address, or else the address learned from NATS or cached in the store
@@ -139,7 +136,7 @@ func Open(c Config) (*Hive, error) {
 		}
 	}
 	if c.Run || c.Demo {
-		h.runner, h.found, err = runner.Open(runner.Options{Hive: c.Name, Dir: c.Store, Configs: c.Run, Demo: c.Demo, Log: c.Log, LastAddress: h.store.Address})
+		h.runner, h.adopted, err = runner.Open(runner.Options{Hive: c.Name, Dir: c.Store, Configs: c.Run, Demo: c.Demo, Log: c.Log, LastAddress: h.store.Address})
 		if err != nil && (c.Run || !errors.Is(err, runner.ErrUnsupported)) {
 			return nil, errors.Join(err, h.Close())
 		}

@@ -14,10 +14,8 @@ import (
 	"muster/edge/hook"
 )
 
-// This file runs the operator's shell commands (hooks) for an agent, a program that the hive (the
-// daemon on this host) manages. --on-change applies a state, such as up or offline, to the agent;
-// one such run is a "change". --check is the agent's health check. An action names an agent and the
-// state to apply or check.
+// This file runs the operator's hooks: --on-change applies a state to an agent, and --check is the
+// agent's health check.
 
 // owner returns the tag that the named hive puts on every process that it starts for the shell
 // command line, so that a restarted hive can find those processes.
@@ -49,11 +47,10 @@ func (c Config) runOnChange(ctx context.Context, a plan.Action, config string, e
 	return runHook(ctx, cmp.Or[io.Writer](c.Output, os.Stderr), c.OnChange, c.Name, a, config, env...)
 }
 
-// revisionVar is the environment variable that holds the agent's dataRevision: the latest revision
-// of the hive's desired state that the agent's files on this host may belong to. If the hive dies
-// during a command, the next hive process reads the variable from the orphaned command. The
-// revision shows whether that command worked on the current agent or on a destroyed agent with the
-// same name.
+// revisionVar is the environment variable that holds the latest revision of the declaration that
+// the agent's files on this host may belong to. If the hive dies during a command, the next hive
+// process reads the variable from the orphaned command. The revision shows whether that command
+// worked on the current agent or on a destroyed agent with the same name.
 const revisionVar = "MUSTER_REVISION"
 
 // hookEnv returns the variables that a hook gets in addition to those set by commandFor.
@@ -61,8 +58,8 @@ func (h *Hive) hookEnv(dataRevision uint64) []string {
 	return []string{revisionVar + "=" + strconv.FormatUint(dataRevision, 10), "MUSTER_ADDRESS=" + h.address}
 }
 
-// runCheck runs the --check command. It returns nil if the check passed, a [hook.CheckFailure] if it failed,
-// and any other error, as after a timeout, if it was inconclusive.
+// runCheck runs the --check command. It returns nil if the check passed, a [hook.CheckFailure] if
+// it failed, and any other error, as after a timeout, if it was inconclusive.
 func runCheck(ctx context.Context, c hook.Command) error {
 	ctx, cancel := context.WithTimeout(ctx, plan.CheckTimeout)
 	defer cancel()
@@ -79,7 +76,7 @@ func runCheck(ctx context.Context, c hook.Command) error {
 func (h *Hive) stopOrphans(ctx context.Context) {
 	if h.Check != "" && h.Check != h.OnChange {
 		for _, o := range hook.Orphans(owner(h.Name, h.Check)) {
-			h.tasks.Go(o.Stop) // End sends SIGTERM, later SIGKILL, and waits for the exit
+			h.tasks.Go(o.Stop)
 		}
 	}
 	orphans := map[string][]hook.Orphan{} // by agent; an agent can have orphans from several earlier hive processes

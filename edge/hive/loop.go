@@ -11,19 +11,13 @@ import (
 	"muster/wire"
 )
 
-// This file is the event loop of the hive, the daemon that manages the agents (long-running
-// programs) of one host. The loop feeds events to the plan, a state machine without I/O, and
-// executes its decisions in goroutines. The hive's desired state is its declaration, a record in a
-// NATS bucket; its report is the status that it writes to another bucket.
+// This file is the hive's event loop. It feeds events to the plan, and executes the plan's
+// decisions in goroutines.
 //
-// A change puts one agent into a state. h.runner makes changes by running agents as the hive's own
-// processes; if h.runner is nil, the operator's shell commands (hooks) make them. h.store, which may
-// be nil, caches the declaration and the plan's state on disk. An agent that provides a service is
-// registered in service discovery with a lease, which expires unless the hive renews it.
+// If h.runner is nil, the operator's hooks make the changes. h.store may be nil too.
 
-// offlineAfter is how long a hive (the daemon of a managed host) with --offline-start waits for its
-// live declaration before it uses the copy cached on disk. The declaration is the desired state of
-// the hive's agents (workloads), and is stored in NATS.
+// offlineAfter is how long a hive with --offline-start waits for its live declaration before it
+// uses the copy cached on disk.
 const offlineAfter = 3 * time.Second
 
 // checkResult is the result of one health check: nil if it passed.
@@ -38,7 +32,7 @@ func (h *Hive) Run(ctx context.Context) {
 	defer h.shutdown()
 	var exits <-chan string
 	if h.runner != nil {
-		exits = h.runner.Exits() // names of agents whose process has exited unexpectedly
+		exits = h.runner.Exits()
 		h.adoptAgents(ctx)
 	} else {
 		h.stopOrphans(ctx) // hook commands that an earlier hive process left running
@@ -115,8 +109,6 @@ func (h *Hive) shutdown() {
 }
 
 // watchBuckets loads the previous hive process's last report, and then watches the declaration.
-// Bus.Follow watches one key until ctx is done, and passes each update to the callback as a
-// [runtime.Observation].
 func (h *Hive) watchBuckets(ctx context.Context) {
 	last, permitted := h.readLastReport(ctx)
 	h.post(ctx, func() {
@@ -144,7 +136,7 @@ func (h *Hive) watchBuckets(ctx context.Context) {
 // the plan accepted a declaration or its removal.
 func (c Config) applyUpdate(p *plan.Plan, update runtime.Observation) bool {
 	switch {
-	case update.Blind != nil: // the watch is disconnected
+	case update.Blind != nil:
 		c.Log.Warn("cannot read the declaration; leaving agents unchanged", "cause", update.Blind)
 	case update.Revision.Removal() && p.RemoveDeclaration(update.Revision.Revision, c.now()): // removed through Muster's API
 		c.Log.Info("the declaration was removed; agents keep running but will not be restarted")
@@ -193,16 +185,16 @@ func (h *Hive) tick() {
 // adoptAgents adds the agents that the runner found on disk to the plan, and resumes interrupted
 // stops.
 func (h *Hive) adoptAgents(ctx context.Context) {
-	for _, f := range h.found {
+	for _, f := range h.adopted {
 		config := h.plan.Adopt(f.Agent, f.Revision, f.Began)
 		if h.runner.Recognize(f.Agent, config) {
 			h.plan.ProcessRecognized(f.Agent)
-			h.restartIfMoved(f.Agent)
+			h.restartIfAddressChanged(f.Agent)
 		}
 		if f.Stopping {
 			h.Log.Info("resuming a stop that an earlier process of this hive began", "agent", f.Agent)
 			h.runChange(ctx, h.plan.InheritChange(f.Agent, f.Revision, h.now()), func(ctx context.Context) string {
-				return plan.ErrorText(h.runner.Apply(ctx, runner.Request{Agent: f.Agent, State: wire.Offline})) // Bring applies a state
+				return plan.ErrorText(h.runner.Apply(ctx, runner.Request{Agent: f.Agent, State: wire.Offline}))
 			})
 		}
 		h.handleExit(f.Agent)
@@ -259,7 +251,6 @@ func (h *Hive) runChange(ctx context.Context, a plan.Action, work func(context.C
 				h.Log.Warn("change failed; will retry", "agent", a.Agent, "state", a.State, "cause", problem)
 			}
 			if h.runner != nil {
-				// Runs is true if the agent has a process, and Looks if health checks apply to it.
 				h.plan.SetProcessInfo(a.Agent, h.runner.Running(a.Agent), h.runner.HasCommand(a.Agent))
 				h.collectNotices()
 				defer h.handleExit(a.Agent)
@@ -267,7 +258,7 @@ func (h *Hive) runChange(ctx context.Context, a plan.Action, work func(context.C
 			if h.plan.FinishChange(a, problem, h.now()) {
 				h.plan.ScheduleReport(h.now())
 			}
-			h.restartIfMoved(a.Agent)
+			h.restartIfAddressChanged(a.Agent)
 		})
 	})
 }
@@ -278,9 +269,9 @@ func (h *Hive) handleExit(name string) {
 	if !h.plan.Idle(name) {
 		return
 	}
-	if end := h.runner.TakeExit(name); end != nil {
-		h.Log.Warn("agent exited", "agent", name, "cause", end.Why)
-		h.plan.ProcessExited(name, end.Why, end.Ran, h.now()) // Ran is how long the process ran
+	if exit := h.runner.TakeExit(name); exit != nil {
+		h.Log.Warn("agent exited", "agent", name, "cause", exit.Why)
+		h.plan.ProcessExited(name, exit.Why, exit.Ran, h.now())
 	}
 }
 
@@ -309,7 +300,7 @@ func (h *Hive) runChecks(ctx context.Context, now time.Time) time.Time {
 			defer stop()
 			var err error
 			if h.runner != nil {
-				err = h.runner.Check(workCtx, c.Agent, c.State) // Look is the health check
+				err = h.runner.Check(workCtx, c.Agent, c.State)
 			} else {
 				err = runCheck(workCtx, commandFor(h.Check, h.Name, c.Action, c.Config, env...))
 			}
@@ -355,8 +346,8 @@ func (h *Hive) newRenewer(ctx context.Context, name string) (renewer *lease.Keep
 	})
 }
 
-// prune prunes the plan. For each removed agent, it drops the state in the runner (the optional
-// process supervisor) and ends the lease that registers the agent in service discovery.
+// prune prunes the plan. For each removed agent, it drops the state in the runner and ends its
+// lease.
 func (h *Hive) prune() {
 	for _, name := range h.plan.Prune() {
 		if h.runner != nil {

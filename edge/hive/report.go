@@ -15,10 +15,8 @@ import (
 	"muster/wire"
 )
 
-// This file writes the report of a hive, the daemon that runs a host's agents (workloads). The
-// report is the status of those agents, stored under the hive's name in the bucket BucketReported.
-// The file also reads the report that the previous hive process left there. h.plan, the hive's
-// state machine, builds the contents; see status.go.
+// This file writes the report that the plan builds, and reads the one that the previous hive
+// process left.
 
 // reportOutcome is the result of an attempt to store a report.
 type reportOutcome int
@@ -120,7 +118,7 @@ func (c Config) putReport(ctx context.Context, r *wire.Report, previous uint64) 
 }
 
 // Retry limits for reading the previous report. A failed attempt counts towards the maximum only if
-// the declaration (the hive's desired state, in BucketWanted) can be read right afterwards.
+// the declaration can be read right afterwards.
 const (
 	maxLastReportAttempts = 10
 	lastReportRetryDelay  = 500 * time.Millisecond

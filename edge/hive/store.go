@@ -20,10 +20,9 @@ import (
 // cacheFile is the name of the file in the store that holds savedState.
 const cacheFile = "declaration.json"
 
-// localStore manages the store, the data directory of a hive (the daemon that manages one host). It
-// locks the directory and caches the hive's declaration, the desired state of its agents
-// (workloads), there, so that the hive can start without NATS. Package runner manages the other
-// files in the directory. A hive without a data directory has a nil localStore.
+// localStore manages the hive's store. It locks the directory and caches the declaration there, so
+// that the hive can start without NATS. Package runner manages the other files in the directory. A
+// hive without a store has a nil localStore.
 type localStore struct {
 	savedState
 	file    string

@@ -1,6 +1,5 @@
-// Package hook runs the shell commands that operators configure for Muster's host daemons, such as
-// the command that starts a workload or applies a network config. Start with [Run]; [Check] runs a
-// command as a health check.
+// Package hook runs the hooks of hives and sleds, such as the command that starts an agent or
+// applies a network config. Start with [Run]; [Check] runs a command as a health check.
 //
 // Commands must be idempotent. Callers retry a command until it succeeds, and run it again if they
 // crash before recording its success.

@@ -11,8 +11,8 @@ import (
 	"muster/wire"
 )
 
-// A sled (one machine of a rack) advertises its presence to the control plane with an announcement:
-// its identity, stored with a TTL under its own key in a KV bucket.
+// A sled advertises its presence to the control plane with an announcement: its identity, stored
+// with a TTL under its own key in a KV bucket.
 const (
 	defaultAnnounceInterval = 10 * time.Second // time between renewals, well below the TTL
 	announceTTL             = 30 * time.Second

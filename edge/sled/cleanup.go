@@ -8,14 +8,11 @@ import (
 	"muster/wire"
 )
 
-// This file holds the background work that a sled (one machine of a rack) does without a request
-// and without needing a NATS connection:
+// This file holds the background work that a sled does without a request and without needing a NATS
+// connection:
 //
-//   - It rolls back a network config that is on trial (applied provisionally) if the operator does
-//     not confirm the config in time. Configs are numbered by generation.
+//   - It rolls back a trial that the operator does not confirm in time.
 //   - It runs the on-leave hook after the sled has been reset and has left its rack.
-//
-// Hooks are shell commands that the operator configures.
 
 // clock returns a random ID of this sled process (not its PID) and the monotonic time since the
 // process started. The control plane sends a trial's deadline as a value of this clock.
@@ -94,8 +91,8 @@ func (s *Sled) runCleanupLoop(ctx context.Context, afterAttempt func()) {
 	}
 }
 
-// runPendingCleanup runs the on-network hook, which applies a network config, if a rollback is
-// waiting to be applied. Otherwise it runs the on-leave hook if that is pending.
+// runPendingCleanup runs the on-network hook if a rollback is waiting to be applied. Otherwise it
+// runs the on-leave hook if that is pending.
 func (s *Sled) runPendingCleanup(ctx context.Context) error {
 	if r, ok := s.state.Load().pendingRollback(); ok {
 		return s.applyNetwork(ctx, r)

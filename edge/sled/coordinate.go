@@ -10,14 +10,12 @@ import (
 	"muster/wire"
 )
 
-// This file holds the goroutine that runs when a sled (a server in a rack) is the coordinator of an
-// epoch, that is, of a new version of the rack secret and of the set of member sleds that each hold
-// one Shamir share of it. The control plane appoints the coordinator with a reconfigure request.
-// The coordinator recovers the previous secret if there is one, deals the epoch (generates its
-// secret and shares), asks each member for its identity, which includes its public exchange key,
-// and sends each member its encrypted share in a prepare request. Once all members have prepared,
-// the control plane tells them to commit the epoch. This file does the I/O; the type distribution
-// decides which requests to send.
+// This file holds the goroutine that runs when a sled is the coordinator of an epoch. The control
+// plane appoints the coordinator with a reconfigure request. The coordinator recovers the previous
+// secret if there is one, deals the epoch, asks each member for its identity, which includes its
+// public exchange key, and sends each member its encrypted share in a prepare request. Once all
+// members have prepared, the control plane tells them to commit the epoch. This file does the I/O;
+// the type distribution decides which requests to send.
 
 // Timeouts for requests to members. prepareTimeout is longer than the interval at which
 // distribution resends a prepare, so a slow reply to the first copy is still accepted.
@@ -267,8 +265,8 @@ func (s *Sled) executeStep(ctx context.Context, c *coordination, st step) stepRe
 	return r
 }
 
-// fetchIdentity returns the identity of the member with baseboard (part and serial number) b, after
-// checking that the reply names b and has a valid exchange key.
+// fetchIdentity returns the identity of the member with baseboard b, after checking that the reply
+// names b and has a valid exchange key.
 func (s *Sled) fetchIdentity(ctx context.Context, b wire.Baseboard) (wire.Identity, error) {
 	if b == s.Baseboard {
 		return s.state.Load().identity(), nil

@@ -10,10 +10,7 @@ import (
 )
 
 // This file decides which requests a coordinator sends to distribute the shares of a new rack
-// secret. The secret is split among the sleds (servers) of a rack, the members, which are
-// identified by their baseboards. The coordinator is the sled that splits it, and each such split
-// is an epoch. A member has prepared an epoch once it has stored its share, and later commits the
-// epoch when the control plane requests that.
+// secret.
 //
 // There are two kinds of request. A probe fetches the member's public exchange key (for encrypting
 // shares) and its prepared and committed epochs. A prepare delivers the member's share, encrypted

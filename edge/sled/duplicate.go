@@ -7,9 +7,9 @@ import (
 	"muster/wire"
 )
 
-// This file detects duplicates: two processes that run as the same sled (one machine of a rack),
-// because they were given the same part and serial number. They share a NATS queue group, so each
-// receives only some of the sled's requests.
+// This file detects duplicates: two processes that run as the same sled, because they were given
+// the same baseboard. They share a NATS queue group, so each receives only some of the sled's
+// requests.
 //
 // A sled suspects a duplicate when another writer overwrites its announcement, the key that it
 // periodically writes to a KV bucket. It then probes: it sends identity requests to its own
@@ -57,10 +57,9 @@ func (s *Sled) watchDuplicate(ctx context.Context) {
 	}
 }
 
-// probeDuplicate reports whether a different process replies on this sled's subject, which
-// s.Baseboard (the part and serial number) determines. The reply's Clock.Process is the random ID
-// of the replying process. A reply without Clock comes from an older Muster release, and so from a
-// different process. If any request fails, the result is false.
+// probeDuplicate reports whether a different process replies on this sled's subject. The reply's
+// Clock.Process is the random ID of the replying process. A reply without Clock comes from an older
+// Muster release, and so from a different process. If any request fails, the result is false.
 func (s *Sled) probeDuplicate(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, identityTimeout)
 	defer cancel()

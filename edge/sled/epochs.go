@@ -12,16 +12,14 @@ import (
 	"muster/wire"
 )
 
-// This file holds a sled's state transitions for the trust quorum, the set of sleds (machines) that
-// hold shares of a rack's secret. A threshold number of shares recovers the secret. Each version of
-// the quorum is an epoch with its own secret, established by a two-phase commit. The control plane
-// sends a reconfigure request to one sled, the coordinator. The coordinator deals the epoch
-// (generates its secret and shares) and sends each member a prepare request. Once all members have
-// acknowledged, the control plane sends each of them a commit.
+// This file holds a sled's state transitions for the trust quorum. Each epoch has its own secret,
+// and is established by a two-phase commit. The control plane sends a reconfigure request to one
+// sled, the coordinator. The coordinator deals the epoch and sends each member a prepare request.
+// Once all members have acknowledged, the control plane sends each of them a commit.
 //
 // An epoch's configuration is its public part: the members, a digest of each share, and the earlier
-// epochs' secrets encrypted under the new one. A baseboard (part and serial number) identifies a
-// sled. Each sled has an exchange key pair, with which shares are encrypted in transit.
+// epochs' secrets encrypted under the new one. Each sled has an exchange key pair, with which
+// shares are encrypted in transit.
 //
 // A transition does no I/O and never modifies its receiver. It returns the next state, or the
 // receiver itself if the request repeats one that was already applied.
@@ -297,8 +295,8 @@ func (s *state) status(p *progress) (quorum.CoordinatorStatus, error) {
 }
 
 // cloneForRack returns a copy of s that belongs to rack. If the sled had no rack, its network
-// config, and any record of a config applied on probation (a trial), are cleared: they did not come
-// from the new rack, which numbers its config generations (versions) from the start.
+// config and any record of a trial are cleared: they did not come from the new rack, which numbers
+// its generations from the start.
 func (s *state) cloneForRack(rack string) *state {
 	next := s.clone()
 	if s.rackID == "" {

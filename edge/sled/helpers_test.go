@@ -20,7 +20,7 @@ import (
 // rack is the ID of the rack in all tests.
 const rack = "9bb7e0c4-0000-4000-8000-000000000001"
 
-// board returns the baseboard (part and serial number) of the i-th test sled, counting from 1.
+// board returns the baseboard of the i-th test sled, counting from 1.
 func board(i int) wire.Baseboard {
 	return wire.Baseboard{PartNumber: "913-0000019", SerialNumber: fmt.Sprintf("2FAKE%03d", i)}
 }

@@ -18,15 +18,14 @@ import (
 	"muster/wire"
 )
 
-// hookRunner runs hooks, one at a time. Hooks are the shell commands that the operator configures
-// for a sled (one machine of a rack): on-start, on-network and on-leave. Requests from the control
-// plane trigger them.
+// hookRunner runs the on-start, on-network and on-leave hooks, one at a time. Requests from the
+// control plane trigger them.
 //
 // A run outlives the request that triggered it, and a retry of that request waits for the same run.
 // A hook can therefore succeed even if it takes longer than any request's deadline. A run becomes
-// obsolete when the sled is reset (removed from its rack), or when a newer network config replaces
-// the one that the run applies. An obsolete run is canceled after a grace period, so that a hung
-// command does not block the other hooks forever.
+// obsolete when the sled is reset, or when a newer network config replaces the one that the run
+// applies. An obsolete run is canceled after a grace period, so that a hung command does not block
+// the other hooks forever.
 type hookRunner struct {
 	mu            sync.Mutex
 	runs          map[string]*hookRun // queued, running and failed runs, by a key that identifies the work
@@ -234,8 +233,8 @@ func (h *hookRunner) cancelAll() {
 	}
 }
 
-// startAgent runs the on-start hook for r, which launches the sled's workload (its agent), and
-// saves the success in the state. It skips a hook that has already succeeded, unless rerun is true.
+// startAgent runs the on-start hook for r and saves the success in the state. It skips a hook that
+// has already succeeded, unless rerun is true.
 func (s *Sled) startAgent(ctx context.Context, r wire.StartSled, rerun bool) error {
 	needed := func() bool { a := s.state.Load().agent; return a != nil && a.request == r }
 	return s.hooks.run(ctx, "start "+r.Body.RackID+" "+r.Body.ID, needed, func(ctx context.Context) error {
@@ -251,10 +250,10 @@ func (s *Sled) startAgent(ctx context.Context, r wire.StartSled, rerun bool) err
 
 // applyNetwork runs the on-network hook for r and saves the success in the state. It skips the hook
 // if r has already been applied, or is no longer the desired config, so that an old config never
-// overwrites a newer one. If the hook fails while r is on trial (not yet confirmed by the
-// operator), the sled rolls back to the last confirmed config.
+// overwrites a newer one. If the hook fails while r is on trial, the sled rolls back to the last
+// confirmed config.
 func (s *Sled) applyNetwork(ctx context.Context, r wire.SledNetworkConfig) error {
-	generation := strconv.FormatUint(r.Generation, 10) // the config's version number
+	generation := strconv.FormatUint(r.Generation, 10)
 	key := "network " + r.RackID + " " + generation + " " + string(encodeNetwork(r.Config))
 	needed := func() bool { return s.state.Load().isPendingNetwork(r) }
 	return s.hooks.run(ctx, key, needed, func(ctx context.Context) error {
@@ -290,7 +289,7 @@ func (s *Sled) runHook(ctx context.Context, name, line string, membership wire.S
 		Env: append(env, "MUSTER_SLED_ID="+membership.ID, "MUSTER_SUBNET="+membership.Subnet.Net, "MUSTER_RACK_ID="+membership.RackID),
 	}
 	if config != nil {
-		c.Stdin, c.Hide = encodeNetwork(config), secretsOf(config) // Hide: redact from output and errors
+		c.Stdin, c.Hide = encodeNetwork(config), secretsOf(config)
 	}
 	err := hook.Run(ctx, c)
 	if err == nil {

@@ -10,26 +10,20 @@ import (
 	"muster/wire"
 )
 
-// This file holds the state transitions for the start, network and reset requests, which the
-// control plane sends to a sled (one machine of a rack). The transitions do no I/O: each returns
-// the next state, or the receiver itself if nothing changes.
+// This file holds the state transitions for the start, network and reset requests. The transitions
+// do no I/O: each returns the next state, or the receiver itself if nothing changes.
 //
-// The caller starts the agent or applies the network config by running a hook, a shell command that
-// the operator configures, and then records the hook's success with markStarted or markApplied. The
-// parameter noHook is true if no such command is configured, in which case the request counts as
-// executed immediately.
-//
-// The rack's secret is split into shares, one for each member sled. An epoch is one numbered
-// version of the membership and the secret. A sled first prepares an epoch by storing its share,
-// and then commits it.
+// The caller starts the agent or applies the network config by running a hook, and then records the
+// hook's success with markStarted or markApplied. The parameter noHook is true if no such command
+// is configured, in which case the request counts as executed immediately.
 
-// start accepts a request to start the sled's agent, the workload that the on-start hook launches.
-// If epoch is not 0, the sled must have committed that epoch.
+// start accepts a request to start the sled's agent. If epoch is not 0, the sled must have
+// committed that epoch.
 func (s *state) start(r wire.StartSled, epoch uint64, noHook bool) (*state, error) {
 	if err := checkStart(r); err != nil {
 		return nil, err
 	}
-	if err := s.checkRack(r.Body.RackID); err != nil { // fails if the sled belongs to another rack
+	if err := s.checkRack(r.Body.RackID); err != nil {
 		return nil, err
 	}
 	if err := s.checkCommitted(epoch); err != nil {
@@ -67,9 +61,9 @@ func (s *state) markStarted(r wire.StartSled) *state {
 	return next
 }
 
-// setNetwork makes r the desired network config. Configs are numbered by generation, and an older
-// generation is rejected. If r names a rack, the sled must belong to that rack, because a delayed
-// request may arrive after the sled was reset or has joined another rack.
+// setNetwork makes r the desired network config. An older generation is rejected. If r names a
+// rack, the sled must belong to that rack, because a delayed request may arrive after the sled was
+// reset or has joined another rack.
 func (s *state) setNetwork(r wire.SledNetworkConfig, noHook bool) (*state, error) {
 	if err := checkNetwork(r); err != nil {
 		return nil, err
@@ -126,8 +120,8 @@ func (s *state) isPendingNetwork(r wire.SledNetworkConfig) bool {
 }
 
 // reset erases all state that belongs to the rack, except for pendingLeave, which records that the
-// on-leave (cleanup) hook has yet to succeed. It also replaces the sled's key pair, so that shares
-// still in transit to this sled can no longer be decrypted.
+// on-leave hook has yet to succeed. It also replaces the sled's key pair, so that shares still in
+// transit to this sled can no longer be decrypted.
 func (s *state) reset(r wire.SledForget, newKey func() (quorum.ExchangeKey, error)) (*state, error) {
 	if err := checkReset(r); err != nil {
 		return nil, err
@@ -145,7 +139,7 @@ func (s *state) reset(r wire.SledForget, newKey func() (quorum.ExchangeKey, erro
 	if err != nil {
 		return nil, err
 	}
-	next := newState(s.baseboard, key) // the baseboard is the sled's hardware ID
+	next := newState(s.baseboard, key)
 	next.pendingLeave = s.pendingLeave
 	return next, nil
 }

@@ -12,27 +12,21 @@ import (
 	"muster/wire"
 )
 
-// This file holds the handlers for the NATS requests (ops) that a sled, one machine of a rack,
-// serves. Most handlers read the request's headers and apply a transition to the sled's persistent
-// state with updateForRequest, which changes nothing if the caller has stopped waiting.
-//
-// The trust quorum is the set of sleds that hold Shamir shares of the rack's secret, and an epoch
-// is one version of that set and its secret. One sled, the coordinator, generates an epoch's shares
-// and distributes them. Each member stores its share (prepare), and the control plane then makes
-// the epoch final (commit). Hooks are shell commands that the operator configures. The sled's agent
-// is the program that the on-start hook launches.
+// This file holds the handlers of a sled's ops. Most handlers read the request's headers and apply
+// a transition to the sled's persistent state with updateForRequest, which changes nothing if the
+// caller has stopped waiting.
 
-// Function describes the service of the sled with baseboard (part and serial number) b, for
-// generating permissions and API documents. The handlers in the result have no state and must not
-// be called; to serve requests, use [Sled.Function].
+// Function describes the service of the sled with baseboard b, for generating permissions and API
+// documents. The handlers in the result have no state and must not be called; to serve requests,
+// use [Sled.Function].
 func Function(b wire.Baseboard) runtime.Function {
 	s := &Sled{Config: Config{Baseboard: b}}
 	return s.Function()
 }
 
 // Function returns the definition of the sled's NATS micro service: its ops, the KV key that it
-// writes and the requests that it sends (Asks). The ops are request-reply only and cannot be queued
-// in a stream, because only the control plane and other sleds call them.
+// writes and the requests that it sends. The ops are request-reply only and cannot be queued in a
+// stream, because only the control plane and other sleds call them.
 func (s *Sled) Function() runtime.Function {
 	epochCodes := []wire.Code{wire.WrongRack, wire.StaleEpoch, wire.EpochConflict, wire.NotMember, wire.LastCommittedEpochMismatch}
 	return runtime.Function{
@@ -101,8 +95,8 @@ func (s *Sled) identity(_ context.Context, r *runtime.Request[struct{}]) (any, e
 }
 
 // currentIdentity returns the identity from the persistent state, plus the fields that are not
-// stored: the sled's slot in the rack, the name of the hive (a daemon that runs workloads) in this
-// process, if any, whether a duplicate was detected, and the error of a failing hook.
+// stored: the sled's slot in the rack, the name of the hive in this process, if any, whether a
+// duplicate was detected, and the error of a failing hook.
 func (s *Sled) currentIdentity() wire.Identity {
 	id := s.state.Load().identity()
 	id.Slot, id.Hive, id.Twin = s.Slot, s.Hive, s.hasDuplicate.Load()
@@ -126,7 +120,7 @@ func (s *Sled) reconfigure(ctx context.Context, r *runtime.Request[quorum.Reconf
 		if err != nil || r.Body.LastCommittedEpoch != nil {
 			return next, err
 		}
-		return next.deal(s.random, nil) // generate the shares; nil: there are no earlier secrets
+		return next.deal(s.random, nil) // nil: there are no earlier secrets
 	})
 	if err != nil {
 		return nil, err
@@ -198,7 +192,6 @@ func uintHeader(header nats.Header, name string) (uint64, error) {
 }
 
 func (s *Sled) prepare(ctx context.Context, r *runtime.Request[quorum.Prepare]) (any, error) {
-	// Commitments are optional public values against which the sled verifies its share.
 	r.Body.Commitments = nats.Header(r.Header).Get(wire.HeaderCommitments)
 	return emptyReply{}, s.applyPrepare(ctx, r.Body)
 }
@@ -309,11 +302,11 @@ func (s *Sled) reset(ctx context.Context, r *runtime.Request[wire.SledForget]) (
 	if r.Body.Epoch, err = epochHeader(r.Header); err != nil {
 		return nil, err
 	}
-	// If the network config is on trial (applied but not confirmed), roll it back first, because
-	// the reset erases the config to roll back to. Also wait if an on-network hook is still queued,
-	// since it may be applying a rollback. If the hook fails, the reset goes ahead. If the hook
-	// hangs, this request times out. The caller's retry then finds neither a trial nor a queued
-	// hook, and resets the sled without waiting.
+	// If the network config is on trial, roll it back first, because the reset erases the config to
+	// roll back to. Also wait if an on-network hook is still queued, since it may be applying a
+	// rollback. If the hook fails, the reset goes ahead. If the hook hangs, this request times out.
+	// The caller's retry then finds neither a trial nor a queued hook, and resets the sled without
+	// waiting.
 	if cur := s.state.Load(); (cur.trial != nil || s.hooks.hasQueued("network")) && cur.rackID == r.Body.RackID && !cur.rejoinedSince(r.Body) {
 		s.abortTrial("the sled was reset during the trial")
 		if rollback, ok := s.state.Load().pendingRollback(); ok {

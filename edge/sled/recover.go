@@ -15,9 +15,7 @@ import (
 	"muster/wire"
 )
 
-// This file recovers a rack's secret, which is split into one Shamir share per member sled (machine
-// of the rack), by collecting shares from the other members. Each epoch, or version of the
-// membership, has its own secret. A sled is identified by its baseboard (part and serial number).
+// This file recovers a rack's secret by collecting the other members' shares.
 
 // requestFunc sends a NATS request for the operation op to a sled and decodes the reply.
 type requestFunc func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error

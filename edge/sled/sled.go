@@ -1,18 +1,17 @@
-// Package sled implements the daemon that runs on a sled, one machine of a rack. The daemon stores
-// the sled's Shamir share of the rack secret, coordinates changes to the trust quorum (the set of
-// sleds that hold shares), and runs the operator's hook commands that start the sled's agent and
-// apply the rack's network config. Start reading at [Run], and at [Sled.Function], which lists the
-// requests that a sled serves.
+// Package sled implements the daemon that runs on a sled. The daemon stores the sled's Shamir share
+// of the rack secret, coordinates changes to the trust quorum, and runs the hooks that start the
+// sled's agent and apply the rack's network config. Start reading at [Run], and at [Sled.Function],
+// which lists the requests that a sled serves.
 //
 // # Roles
 //
-// Each version of the trust quorum is a numbered epoch with its own secret. The control plane
-// (package functions/join) sends a reconfigure request to one sled, which becomes the epoch's
-// coordinator. The coordinator generates the secret, sends each member its share in a prepare
-// request, and reports which members have acknowledged. The control plane then sends every member
-// a commit request (make the epoch current), a start request (start the agent) and a network
-// request (apply a config). Between sleds there are only prepare requests, identity requests (get
-// a sled's public key and state) and share requests (get a share, to recover the secret).
+// Each epoch has its own secret. The control plane (package functions/join) sends a reconfigure
+// request to one sled, which becomes the epoch's coordinator. The coordinator generates the secret,
+// sends each member its share in a prepare request, and reports which members have acknowledged.
+// The control plane then sends every member a commit request (make the epoch current), a start
+// request (start the agent) and a network request (apply a config). Between sleds there are only
+// prepare requests, identity requests (get a sled's public key and state) and share requests (get a
+// share, to recover the secret).
 //
 // # Safety
 //
@@ -20,8 +19,8 @@
 //   - A coordinator writes an epoch's configuration to disk before sending it to anyone, so each
 //     epoch has only one configuration, even across crashes.
 //   - Requests are idempotent: repeating one that succeeded does not change the sled's state again.
-//   - Until it is reset, a sled belongs to one rack, and its epoch and the generation (version) of
-//     its network config only increase, except when an unconfirmed network config is rolled back.
+//   - Until it is reset, a sled belongs to one rack, and its epoch and the generation of its
+//     network config only increase, except when an unconfirmed network config is rolled back.
 //   - A sled discloses its share only in encrypted form, and only to members of a committed epoch.
 //   - Once a coordinator learns that any member has committed its epoch, it sends no more shares.
 //
@@ -70,14 +69,14 @@ const Version = "1.0.0"
 
 // Config configures a sled.
 type Config struct {
-	Baseboard wire.Baseboard // part and serial number, which identify the sled
-	Dir       string         // directory for the state file; created if missing
-	OnStart   string         // shell command that starts the sled's agent (its management software); optional
-	OnNetwork string         // shell command that applies a network config; optional
-	OnLeave   string         // shell command that cleans up after a reset; optional
-	Slot      *int           // physical slot in the rack; nil if unknown
-	Hive      string         // name of the hive (workload supervisor) in the same process, if any
-	Bus       *runtime.Bus   // the NATS connection
+	Baseboard wire.Baseboard
+	Dir       string       // directory for the state file; created if missing
+	OnStart   string       // shell command that starts the sled's agent; optional
+	OnNetwork string       // shell command that applies a network config; optional
+	OnLeave   string       // shell command that cleans up after a reset; optional
+	Slot      *int         // physical slot in the rack; nil if unknown
+	Hive      string       // name of the hive in the same process, if any
+	Bus       *runtime.Bus // the NATS connection
 	Log       *slog.Logger
 	Metrics   prometheus.Registerer // must not be shared between sleds; nil means a private registry
 	Output    io.Writer             // receives the shell commands' output; nil means os.Stderr
@@ -112,7 +111,7 @@ type Sled struct {
 	recheckMembers     chan struct{} // a reconfigure request was repeated: probe the members again
 	wakeTrialTimer     chan struct{} // the state changed, so a network trial (see Run) may have started or ended
 	wakeCleanup        chan struct{} // the state changed, so a network rollback or the OnLeave hook may be due
-	duplicateSuspected chan struct{} // another writer overwrote this sled's announcement (its key in the sleds bucket)
+	duplicateSuspected chan struct{} // another writer overwrote this sled's announcement
 	duplicateSeen      chan struct{} // another process sent an identity request as this sled
 }
 
@@ -162,7 +161,7 @@ func Run(ctx context.Context, c Config) error {
 const shutdownTimeout = 15 * time.Second
 
 // Run serves requests until ctx is done, and then closes the sled. A network config that is still
-// on trial (applied but not yet confirmed) is rolled back, both at startup and at shutdown.
+// on trial is rolled back, both at startup and at shutdown.
 func (s *Sled) Run(ctx context.Context) error {
 	s.hooks.stopOrphans(s.log, s.hookOwner()) // hooks that an earlier process of this sled left running
 	s.abortTrial("the sled was restarted during the trial")
@@ -239,7 +238,7 @@ func (s *Sled) setState(cur, next *state) {
 }
 
 // updateForRequest is like update, but changes nothing if the caller of the request has stopped
-// waiting for the reply, which Awaited detects.
+// waiting for the reply.
 func (s *Sled) updateForRequest(ctx context.Context, transition func(*state) (*state, error)) error {
 	return s.update(func(cur *state) (*state, error) {
 		if !buckets.Awaited(ctx) {

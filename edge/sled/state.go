@@ -8,24 +8,20 @@ import (
 	"muster/wire"
 )
 
-// state is the persistent state of a sled, one machine of a rack. It covers the sled's part in the
-// trust quorum, its agent and its network config. The trust quorum is the set of sleds that each
-// hold a share of the rack's secret. Each distribution of shares is a numbered epoch, which a sled
-// first prepares (stores its share) and then commits (puts into effect). Hooks are shell commands
-// that the operator configures to start the agent, apply a network config, and clean up after a
-// reset removes the sled from its rack.
+// state is the persistent state of a sled. It covers the sled's part in the trust quorum, its agent
+// and its network config.
 //
 // A state is immutable. A transition returns a modified copy, or the same pointer if nothing
 // changes.
 type state struct {
-	baseboard         wire.Baseboard         // part and serial number, which identify the sled
+	baseboard         wire.Baseboard
 	key               quorum.ExchangeKey     // key pair that encrypts shares in transit
 	rackID            string                 // "" if in no rack; set by the first reconfigure, prepare or start request
 	epochs            map[uint64]*epochState // epochs for which this sled holds a share
 	coordination      *coordination          // the epoch that this sled coordinates or last coordinated; may be nil
 	agent             *agentState            // nil until the sled accepts a start request
 	network           *networkState          // nil until the sled accepts a network config
-	appliedGeneration uint64                 // generation (version) of the applied network config; 0 if none
+	appliedGeneration uint64                 // generation of the applied network config; 0 if none
 	trial             *trial                 // non-nil while the network config awaits the operator's confirmation
 	rolledBack        rolledBackTrial        // the last unconfirmed network config that was rolled back
 
@@ -45,9 +41,9 @@ type epochState struct {
 	committed bool
 }
 
-// coordination describes the epoch that this sled coordinates, that is, whose shares it generates
-// and distributes. The work ends when this sled commits the epoch, a higher epoch supersedes it, or
-// the sled is reset. The value may outlive the work, without its shares; see active.
+// coordination describes the epoch that this sled coordinates. The work ends when this sled commits
+// the epoch, a higher epoch supersedes it, or the sled is reset. The value may outlive the work,
+// without its shares; see active.
 type coordination struct {
 	request quorum.Reconfigure              // the request to coordinate; Members is sorted
 	config  *quorum.Configuration           // nil until the shares have been generated
@@ -60,8 +56,7 @@ type coordination struct {
 // nil.
 func (c *coordination) active() bool { return c != nil && (c.config == nil || c.shares != nil) }
 
-// agentState is the accepted request to start the sled's agent, the workload that the operator's
-// on-start hook command launches.
+// agentState is the accepted request to start the sled's agent with the on-start hook.
 type agentState struct {
 	request wire.StartSled
 	started bool // the on-start hook has succeeded

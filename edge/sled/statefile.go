@@ -12,10 +12,7 @@ import (
 	"muster/wire"
 )
 
-// This file defines the JSON format of a sled's state file. A sled is one machine of a rack. The
-// rack has a secret that is split into shares, one for each member sled. An epoch is one version of
-// the secret and of the set of members; it takes effect once the members commit it. Hooks are shell
-// commands that the operator configures.
+// This file defines the JSON format of a sled's state file.
 
 // recordVersion is the only version of the file format that this program reads and writes.
 const recordVersion = 1
@@ -25,22 +22,22 @@ const recordVersion = 1
 // keys in the network config.
 type record struct {
 	Version      int                 `json:"version"`
-	Baseboard    wire.Baseboard      `json:"baseboard"`     // this sled's part and serial number
+	Baseboard    wire.Baseboard      `json:"baseboard"`
 	ExchangeSeed string              `json:"exchange_seed"` // private seed of the key that encrypts shares in transit
 	RackID       string              `json:"rack_id,omitzero"`
 	Epochs       []epochRecord       `json:"epochs"`
 	Coordination *coordinationRecord `json:"coordination,omitzero"`
 	Agent        *agentRecord        `json:"agent,omitzero"`
 	Network      *networkRecord      `json:"network,omitzero"`
-	// Written is the generation (version) of the last network config that was applied successfully.
-	Written uint64 `json:"written_generation,omitzero"`
-	// Back is the config to roll back to. It is set only while Network awaits an operator's
+	// AppliedGeneration is the generation of the last network config that was applied successfully.
+	AppliedGeneration uint64 `json:"written_generation,omitzero"`
+	// Fallback is the config to roll back to. It is set only while Network awaits an operator's
 	// confirmation.
-	Back *wire.RackNetwork `json:"back,omitzero"`
-	Lost rolledBackTrial   `json:"lost_trial,omitzero"` // the last unconfirmed config that was rolled back
-	// Leaving holds the settings that this sled had in a rack that it has left. They are retained
-	// until the on-leave hook has succeeded.
-	Leaving *wire.StartSledBody `json:"leaving,omitzero"`
+	Fallback   *wire.RackNetwork `json:"back,omitzero"`
+	RolledBack rolledBackTrial   `json:"lost_trial,omitzero"` // the last unconfirmed config that was rolled back
+	// PendingLeave holds the settings that this sled had in a rack that it has left. They are
+	// retained until the on-leave hook has succeeded.
+	PendingLeave *wire.StartSledBody `json:"leaving,omitzero"`
 }
 
 type epochRecord struct {
@@ -50,12 +47,11 @@ type epochRecord struct {
 	Committed bool                 `json:"committed"` // this sled has committed the epoch
 }
 
-// coordinationRecord is the epoch that this sled coordinates: it generates and distributes the
-// epoch's shares.
+// coordinationRecord is the epoch that this sled coordinates.
 type coordinationRecord struct {
-	Order  quorum.Reconfigure    `json:"order"`           // the control plane's request
-	Config *quorum.Configuration `json:"config,omitzero"` // nil until the shares have been generated
-	Shares []shareRecord         `json:"shares,omitzero"` // every member's share, until the epoch is committed or superseded
+	Request quorum.Reconfigure    `json:"order"`           // the control plane's request
+	Config  *quorum.Configuration `json:"config,omitzero"` // nil until the shares have been generated
+	Shares  []shareRecord         `json:"shares,omitzero"` // every member's share, until the epoch is committed or superseded
 
 	// Commitments are the public Feldman commitments with which members verify their shares.
 	Commitments string `json:"commitments,omitzero"`
@@ -66,8 +62,7 @@ type shareRecord struct {
 	Share  []byte         `json:"share"`
 }
 
-// agentRecord is the accepted request to start the sled's agent, the software that the on-start
-// hook launches.
+// agentRecord is the accepted request to start the sled's agent.
 type agentRecord struct {
 	Request wire.StartSled `json:"request"`
 	Started bool           `json:"started"` // the operator's on-start hook has succeeded
@@ -76,28 +71,28 @@ type agentRecord struct {
 type networkRecord struct {
 	Generation uint64                  `json:"generation"`
 	Config     *wire.RackNetworkConfig `json:"config"`
-	Written    bool                    `json:"written"` // the operator's on-network hook has succeeded
+	Applied    bool                    `json:"written"` // the operator's on-network hook has succeeded
 }
 
 // encodeState returns the contents of the state file for s. Equal states have equal encodings.
 func encodeState(s *state) ([]byte, error) {
-	seed, err := s.key.Reveal() // Reveal returns the raw bytes of a secret
+	seed, err := s.key.Reveal()
 	if err != nil {
 		return nil, fmt.Errorf("reveal exchange key: %w", err)
 	}
 	r := record{
-		Version: recordVersion, Baseboard: s.baseboard, ExchangeSeed: string(seed), RackID: s.rackID, Written: s.appliedGeneration,
-		Epochs: []epochRecord{}, Lost: s.rolledBack, Leaving: s.pendingLeave,
+		Version: recordVersion, Baseboard: s.baseboard, ExchangeSeed: string(seed), RackID: s.rackID, AppliedGeneration: s.appliedGeneration,
+		Epochs: []epochRecord{}, RolledBack: s.rolledBack, PendingLeave: s.pendingLeave,
 	}
 	if s.trial != nil {
-		r.Back = &s.trial.fallback
+		r.Fallback = &s.trial.fallback
 	}
 	for _, p := range s.epochs {
 		r.Epochs = append(r.Epochs, epochRecord{p.config, p.share.Reveal(), sortedKeys(p.keys), p.committed})
 	}
 	slices.SortFunc(r.Epochs, func(a, b epochRecord) int { return cmp.Compare(a.Config.Epoch, b.Config.Epoch) })
 	if c := s.coordination; c != nil {
-		r.Coordination = &coordinationRecord{Order: c.request, Config: c.config, Commitments: string(c.commitments)}
+		r.Coordination = &coordinationRecord{Request: c.request, Config: c.config, Commitments: string(c.commitments)}
 		for _, b := range c.request.Members {
 			if share, ok := c.shares[b]; ok {
 				r.Coordination.Shares = append(r.Coordination.Shares, shareRecord{b, share.Reveal()})
@@ -134,9 +129,9 @@ func decodeState(data []byte) (*state, error) {
 		return nil, err
 	}
 	s := newState(r.Baseboard, key)
-	s.rackID, s.appliedGeneration, s.rolledBack, s.pendingLeave = r.RackID, r.Written, r.Lost, r.Leaving
-	if r.Back != nil {
-		s.trial = &trial{fallback: *r.Back}
+	s.rackID, s.appliedGeneration, s.rolledBack, s.pendingLeave = r.RackID, r.AppliedGeneration, r.RolledBack, r.PendingLeave
+	if r.Fallback != nil {
+		s.trial = &trial{fallback: *r.Fallback}
 	}
 	for _, e := range r.Epochs {
 		p, err := e.decode(r.Baseboard)
@@ -154,7 +149,7 @@ func decodeState(data []byte) (*state, error) {
 		s.agent = &agentState{r.Agent.Request, r.Agent.Started}
 	}
 	if n := r.Network; n != nil {
-		s.network = &networkState{n.Generation, n.Config, n.Written}
+		s.network = &networkState{n.Generation, n.Config, n.Applied}
 	}
 	return s, s.validate()
 }
@@ -193,10 +188,10 @@ func (e epochRecord) decode(board wire.Baseboard) (*epochState, error) {
 
 // decode validates r and converts it to its in-memory form.
 func (r *coordinationRecord) decode() (*coordination, error) {
-	if err := checkReconfigure(r.Order); err != nil {
+	if err := checkReconfigure(r.Request); err != nil {
 		return nil, err
 	}
-	c := &coordination{request: r.Order, config: r.Config}
+	c := &coordination{request: r.Request, config: r.Config}
 	if r.Config == nil {
 		return c, nil
 	}

@@ -20,17 +20,17 @@ const (
 	tempSuffix = disk.Unfinished // marks the temporary file of a write in progress
 )
 
-// store persists the state of a sled (one machine of a rack) as a single file in a local directory.
-// It holds an exclusive lock on the directory.
+// store persists the state of a sled as a single file in a local directory. It holds an exclusive
+// lock on the directory.
 type store struct {
 	dir  string
 	lock io.Closer
 }
 
-// openStore locks dir, creating it if necessary, and returns the state of the sled whose part and
-// serial number are board. An unreadable state file is an error and is never replaced with empty
-// state: the file holds the sled's share of the rack's secret, and without that share the rack may
-// have too few to reconstruct the secret.
+// openStore locks dir, creating it if necessary, and returns the state of the sled identified by
+// board. An unreadable state file is an error and is never replaced with empty state: the file
+// holds the sled's share of the rack's secret, and without that share the rack may have too few to
+// reconstruct the secret.
 func openStore(dir string, board wire.Baseboard, random io.Reader) (*store, *state, error) {
 	if err := makeDir(dir); err != nil {
 		return nil, nil, fmt.Errorf("create store directory: %w", err)

@@ -7,9 +7,9 @@ import (
 )
 
 // This file holds the state transitions for network trials. A bad network config could cut a sled
-// (one machine of a rack) off from the control plane, so a new config can be applied on trial:
-// unless it is confirmed before a deadline, the sled rolls back to the last confirmed config. The
-// confirmation is the same request without the Trial field. Configs are numbered by generation.
+// off from the control plane, so a new config can be applied on trial: unless it is confirmed
+// before a deadline, the sled rolls back to the last confirmed config. The confirmation is the same
+// request without the Trial field.
 //
 // The transitions do no I/O and never modify s: they return a new state, or s if nothing changes.
 // The caller applies a config by running the operator's on-network hook command. The parameter
@@ -27,11 +27,11 @@ type trial struct {
 // an earlier generation. A confirmed config (a request without Trial) is not subject to that rule.
 type rolledBackTrial struct {
 	Generation uint64 `json:"generation"`
-	Why        string `json:"why"` // human-readable reason for the rollback
+	Reason     string `json:"why"` // human-readable reason for the rollback
 }
 
 func (t rolledBackTrial) err() error {
-	return wire.Errorf(wire.StaleGeneration, "this sled rolled back generation %d: %s", t.Generation, t.Why).With("generation", t.Generation)
+	return wire.Errorf(wire.StaleGeneration, "this sled rolled back generation %d: %s", t.Generation, t.Reason).With("generation", t.Generation)
 }
 
 // acceptNetwork makes r the desired network config, either on trial or confirmed. now is the
@@ -62,7 +62,6 @@ func (s *state) acceptNetwork(r wire.SledNetworkConfig, now wire.SledClock, noHo
 	case t.Until.Process != now.Process || t.Until.MS <= now.MS:
 		return nil, wire.Errorf(wire.DeadlineExceeded, "the trial's deadline has passed, or the request was sent before this sled restarted").With("outcome", wire.NotApplied)
 	}
-	// Back is the last confirmed config, which the control plane sends along.
 	next.trial = &trial{fallback: t.Back, deadline: time.Duration(t.Until.MS) * time.Millisecond}
 	return next, nil
 }

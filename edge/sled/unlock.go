@@ -14,15 +14,13 @@ import (
 )
 
 // This file implements "muster sled unlock", which checks that a rack's secret can be recovered
-// from the Shamir shares that its sleds (machines) hold. Each epoch, or version of the membership,
-// has its own secret. A sled first prepares an epoch by storing its share, and commits the epoch
-// once all members have prepared it.
+// from the shares that its sleds hold.
 
 // Unlocked is the result of a successful [Unlock]. It contains only fingerprints, never secrets.
 type Unlocked struct {
 	RackID      string
 	Epoch       uint64           // the latest committed epoch for which the sled holds a share
-	From        []wire.Baseboard // the members whose shares were used, by baseboard (part and serial number)
+	From        []wire.Baseboard // the members whose shares were used
 	Members     int              // number of members in the epoch
 	Fingerprint string           // a short hash of the epoch's secret
 	Prior       []PriorSecret    // the earlier committed epochs, in ascending order

@@ -9,13 +9,8 @@ import (
 	"muster/wire"
 )
 
-// This file validates the bodies of the requests that a sled (one machine of a rack) serves. The
-// checks do not depend on the sled's state, and each reports all problems in one error.
-//
-// A rack's sleds (members) each hold a share of the rack's secret. The threshold is the number of
-// shares that recover the secret. An epoch is one numbered version of the members and the secret.
-// A reconfigure request makes a sled generate an epoch's shares, a prepare request delivers one
-// share, and a commit makes the epoch final.
+// This file validates the bodies of the requests that a sled serves. The checks do not depend on
+// the sled's state, and each reports all problems in one error.
 
 // problems collects the validation errors of one request.
 type problems []wire.Problem
@@ -105,8 +100,7 @@ func checkShareRequest(r quorum.ShareRequest) error {
 	return l.err()
 }
 
-// startSchemaVersion is the only supported schema version of a start request, which launches the
-// sled's local management software.
+// startSchemaVersion is the only supported schema version of a start request.
 const startSchemaVersion = 1
 
 func checkStart(r wire.StartSled) error {
@@ -122,9 +116,7 @@ func checkStart(r wire.StartSled) error {
 	return l.err()
 }
 
-// checkNetwork validates a request to apply a network config. Network configs are numbered by
-// generation. If the request has a Trial, the sled rolls back to the config Trial.Back unless an
-// operator confirms the new config in time.
+// checkNetwork validates a request to apply a network config.
 func checkNetwork(r wire.SledNetworkConfig) error {
 	var l problems
 	if r.Generation == 0 {

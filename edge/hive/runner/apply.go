@@ -16,19 +16,19 @@ import (
 	"muster/wire"
 )
 
-// Request is a request to put an agent (a supervised program) into a desired state.
+// Request tells [Runner.Apply] which state to put an agent into.
 type Request struct {
 	Agent    string
 	State    wire.State
 	Config   string // the agent's JSON config; "" for none
-	Revision uint64 // revision of the host's desired state; saved for a restarted hive (Found.Revision)
+	Revision uint64 // revision of the declaration; saved for a restarted hive (Adopted.Revision)
 	Unwell   bool   // health checks failed: restart the process, unless it is frozen, in which case only resume it
 }
 
 // Apply reconciles an agent with the desired state: it starts, pauses, resumes, restarts, stops or
 // destroys the agent as needed. It is idempotent unless o.Unwell is set. If ctx is done during a
-// stop, the next call continues that stop, even after a restart of the hive (the daemon that owns
-// r). An invalid config never starts or replaces a process, and never prevents a stop.
+// stop, the next call continues that stop, even after a restart of the hive. An invalid config
+// never starts or replaces a process, and never prevents a stop.
 func (r *Runner) Apply(ctx context.Context, o Request) error {
 	if !wire.ValidName(o.Agent) { // the name becomes part of file paths
 		return errInvalidName
@@ -43,15 +43,13 @@ func (r *Runner) Apply(ctx context.Context, o Request) error {
 		return configErr
 	}
 	a.program.Store(&p)
-	// current is the agent's run: its main process (Leader) and all descendants. It is nil if there
-	// are no processes.
 	if current := a.current.Load(); current != nil && !current.stopping.Load() && !current.Leader.Gone() {
 		sameConfig := configErr == nil && r.recognize(a, p) // the running process was started from config p
 		switch {
 		case o.State == wire.Paused && (p.Command != nil || configErr != nil):
 			r.saveState(a, o.Revision)
 			return current.Freeze(ctx)
-		case o.State == wire.Up && sameConfig && !r.moved(a, p):
+		case o.State == wire.Up && sameConfig && !r.addressChanged(a, p):
 			r.saveState(a, o.Revision)
 			if wasFrozen, err := current.Resume(); err != nil || wasFrozen || !o.Unwell {
 				return err
@@ -136,7 +134,7 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 		if p.isDemo {
 			spec.Program = selfExe
 		}
-		a.saved = savedState{Revision: revision, BootID: r.bootID, Leader: leader, TextHash: p.textHash, Hash: p.hash, Began: time.Now(), LogOffset: logOffset, Address: address}
+		a.saved = savedState{Revision: revision, BootID: r.bootID, Leader: leader, TextHash: p.textHash, Hash: p.hash, StartedAt: time.Now(), LogOffset: logOffset, Address: address}
 		a.saved.StopSignal, a.saved.StopTimeoutMS = p.Stop.Signal, p.Stop.Timeout.Milliseconds()
 		return spec, a.saved.write(r.stateFile(a.name))
 	})
@@ -149,7 +147,7 @@ func (r *Runner) start(a *agent, p program, revision uint64) error {
 	}
 	r.Log.Info("agent started", "agent", a.name, "pid", a.saved.Leader.PID)
 	const isChild = true // this process started the leader
-	r.supervise(a, &run{Tree: process.NewTree(a.saved.Leader, isChild, cgroup, nil, &r.trees), startedAt: a.saved.Began, configHash: p.configHash})
+	r.supervise(a, &run{Tree: process.NewTree(a.saved.Leader, isChild, cgroup, nil, &r.trees), startedAt: a.saved.StartedAt, configHash: p.configHash})
 	return nil
 }
 

@@ -10,8 +10,8 @@ import (
 	"muster/edge/internal/process"
 )
 
-// addressVar is the environment variable that gives agents (the supervised programs) the address of
-// their host. The hive, which is the daemon that runs them, sets the value with SetAddress.
+// addressVar is the environment variable that gives agents the address of their host. The hive sets
+// the value with SetAddress.
 const addressVar = "MUSTER_ADDRESS"
 
 // unitVariables are set by systemd for the hive's own unit (see systemd.exec(5)). An agent that
@@ -54,16 +54,16 @@ func (r *Runner) SetAddress(host string) {
 	r.host = host
 }
 
-// AddressChanged reports whether the agent's process must be restarted, because it was started with another
-// MUSTER_ADDRESS and its config depends on that address.
+// AddressChanged reports whether the agent's process must be restarted, because it was started with
+// another MUSTER_ADDRESS and its config depends on that address.
 func (r *Runner) AddressChanged(name, config string) bool {
 	p, err := parse(config)
-	return err == nil && r.moved(r.find(name), p)
+	return err == nil && r.addressChanged(r.find(name), p)
 }
 
-// moved spares other agents, because an address that is learned from NATS can change with any restart of
-// the hive.
-func (r *Runner) moved(a *agent, p program) bool {
+// addressChanged ignores agents that do not use the address, because an address that is learned
+// from NATS can change with any restart of the hive.
+func (r *Runner) addressChanged(a *agent, p program) bool {
 	current, address := a.current.Load(), addressHash(r.address())
 	return p.usesAddress && current != nil && current.address != "" && address != "" && current.address != address
 }

@@ -18,11 +18,11 @@ import (
 	"muster/wire"
 )
 
-// Check runs a health check: it verifies that the processes of the named agent (a supervised
-// program) are in the given state and, if that state is up, runs the HTTP or command check from the
-// agent's config with that check's timeout. An agent without a process passes for every state
-// except up. Look returns nil if the check passed, a [hook.CheckFailure] if it failed, and any other error if
-// it was inconclusive.
+// Check runs a health check: it verifies that the processes of the named agent are in the given
+// state and, if that state is up, runs the HTTP or command check from the agent's config with that
+// check's timeout. An agent without a process passes for every state except up. Check returns nil
+// if the check passed, a [hook.CheckFailure] if it failed, and any other error if it was
+// inconclusive.
 func (r *Runner) Check(ctx context.Context, name string, state wire.State) error {
 	a := r.find(name)
 	current, p := a.current.Load(), a.program.Load() // the current run and the parsed config; either may be nil
@@ -102,8 +102,6 @@ func (r *Runner) checkCommand(ctx context.Context, name string, p program) error
 	if err != nil {
 		return err
 	}
-	// Alone keeps the command from inheriting this process's environment. Owner marks the command so
-	// that a restarted runner can find it.
 	err = hook.Check(ctx, hook.Command{Line: shellLine(p.Check.Command), Dir: dir, Env: env, Alone: true, Owner: r.owner})
 	if err == nil || !p.HasAssets() {
 		return err

@@ -17,10 +17,9 @@ import (
 	"muster/edge/internal/process"
 )
 
-// This file starts the process of an agent (a supervised program) in two steps. The pid must be
-// saved to disk before the agent's program runs, or a crash of the supervisor in between would
-// leave an untracked process. So the runner, which is the supervisor inside the host's daemon (the
-// hive), first starts a launcher: a second instance of the current executable. The runner saves the
+// This file starts the process of an agent in two steps. The pid must be saved to disk before the
+// agent's program runs, or a crash of the hive in between would leave an untracked process. So the
+// runner first starts a launcher: a second instance of the current executable. The runner saves the
 // launcher's pid and then sends it a launchSpec through a pipe. The launcher executes the program
 // under the same pid, or exits if the pipe closes without a spec.
 

@@ -26,9 +26,9 @@ const (
 // rotatedSuffix is appended to a log's name to name its rotated part.
 const rotatedSuffix = ".1"
 
-// output manages the log file of one agent (a supervised process), across all of its runs. The
-// agent appends to the file directly, because a pipe would kill or block it whenever Muster is not
-// running to read the pipe. See rotate.go for rotation.
+// output manages the log file of one agent, across all of its runs. The agent appends to the file
+// directly, because a pipe would kill or block it whenever Muster is not running to read the pipe.
+// See rotate.go for rotation.
 type output struct {
 	file string
 

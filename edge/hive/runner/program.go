@@ -16,8 +16,8 @@ import (
 	"muster/wire"
 )
 
-// program is the parsed config of an agent (a supervised process). Its hashes determine whether a
-// running process can be kept when the config changes.
+// program is the parsed config of an agent. Its hashes determine whether a running process can be
+// kept when the config changes.
 type program struct {
 	agentconfig.Spec
 	hash       string // processHash of the canonical JSON; a different hash requires a restart
@@ -30,8 +30,8 @@ type program struct {
 }
 
 // parse parses a config; "" means no config. If the config has a command, an invalid "service"
-// field (for service discovery) is not an error here: the hive that calls the runner shows that
-// error in the agent's status, and the agent runs without being registered.
+// field is not an error here: the hive that calls the runner shows that error in the agent's
+// status, and the agent runs without being registered.
 func parse(config string) (program, error) {
 	c := wire.Config(config)
 	spec, err := agentconfig.Parse(c)
@@ -67,12 +67,12 @@ func SameProcess(config, other string) bool {
 }
 
 // WouldKeep reports whether the named agent has a live process that would keep running if
-// [Runner.Apply], which reconciles an agent, were called with the state "up" and this config. Keeps
-// never waits for a start or stop.
+// [Runner.Apply] were called with the state "up" and this config. WouldKeep never waits for a start
+// or stop.
 func (r *Runner) WouldKeep(name, config string) bool {
 	p, err := parse(config)
 	a := r.find(name)
-	return err == nil && a.runsProgram(p) && !r.moved(a, p)
+	return err == nil && a.runsProgram(p) && !r.addressChanged(a, p)
 }
 
 // runsProgram reports whether the agent has a live process that was started from p and is not being

@@ -11,10 +11,10 @@ import (
 	"muster/edge/internal/process"
 )
 
-// This file rotates the log of an agent (a supervised process) by copying and truncating it,
-// because the agent holds the file open and cannot be made to reopen it. The open file is called
-// the sink. It is normally the log itself; if an operator deletes or renames the log, the agent
-// keeps writing to the sink, and new output is copied from there to a new log.
+// This file rotates the log of an agent by copying and truncating it, because the agent holds the
+// file open and cannot be made to reopen it. The open file is called the sink. It is normally the
+// log itself; if an operator deletes or renames the log, the agent keeps writing to the sink, and
+// new output is copied from there to a new log.
 
 // attach opens the sink of the agent's main process (leader), so that the sink stays accessible if
 // the log, at path o.file, is deleted or renamed. If that has already happened, attach opens the

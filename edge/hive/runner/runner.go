@@ -1,7 +1,6 @@
-// Package runner runs agents as local processes. An agent is a long-running program, and a hive is
-// the Muster daemon that manages the agents of one host. The runner only executes requests and
-// reports what it observes; the hive decides when to restart an agent. Start with [Open], then
-// [Runner.Apply] (apply a state) and [Runner.Check] (health check).
+// Package runner runs agents as local processes. The runner only executes requests and reports what
+// it observes; the hive decides when to restart an agent. Start with [Open], then [Runner.Apply]
+// and [Runner.Check].
 //
 // Each agent runs in its own Unix session and does not depend on the hive process. It survives a restart
 // of the hive, and the next hive process adopts it. To make that crash-safe, the runner writes a
@@ -47,7 +46,7 @@ const maxDemoAgents = 64
 // Options configures a [Runner].
 type Options struct {
 	Hive    string // name of the hive
-	Dir     string // the hive's data directory (its "store"); the caller must hold its lock
+	Dir     string // the hive's store; the caller must hold its lock
 	Configs bool   // run the commands in agents' configs; if false, they are ignored
 	Demo    bool   // run a placeholder for each agent without a command, and stop all agents on Close
 	Log     *slog.Logger
@@ -60,7 +59,7 @@ type Runner struct {
 	Options
 	owner      string         // identifies this hive and Dir in the environment of agents and checks
 	bootID     string         // the kernel's boot id; pids saved under another id are meaningless
-	exits      chan string    // see Ends
+	exits      chan string    // see Exits
 	cgroup     process.Cgroup // the cgroup delegated to the hive, or ""
 	trees      sync.Map       // shared by all agents' process trees, so that each skips the others' sessions when it scans /proc
 	rotateOnce sync.Once      // starts log rotation when the first agent runs
@@ -81,9 +80,9 @@ type Runner struct {
 type agent struct {
 	name    string
 	output  output
-	program atomic.Pointer[program] // the parsed config from the most recent call of Bring
+	program atomic.Pointer[program] // the parsed config from the most recent call of Apply
 	current atomic.Pointer[run]     // nil if the agent has no processes
-	exit    atomic.Pointer[Exit]    // an unexpected exit that has not been collected with Ended yet
+	exit    atomic.Pointer[Exit]    // an unexpected exit that has not been collected with TakeExit yet
 	failed  atomic.Pointer[failedRun]
 
 	// hash identifies the config of the current run. It is program.hash, the hash of the canonical
@@ -113,9 +112,9 @@ type run struct {
 // Adopted describes an agent that [Open] found, left by an earlier hive process.
 type Adopted struct {
 	Agent    string
-	Revision uint64    // revision of the hive's desired state that was last passed to Bring; 0 if unknown
+	Revision uint64    // revision of the declaration that was last passed to Apply; 0 if unknown
 	Began    time.Time // when its process started; zero if it is not running
-	Stopping bool      // a stop was interrupted; call Bring with the state wire.Offline to finish it
+	Stopping bool      // a stop was interrupted; call Apply with the state wire.Offline to finish it
 }
 
 // Exit describes an unexpected exit of an agent's main process.
@@ -155,7 +154,7 @@ func Open(o Options) (r *Runner, found []Adopted, err error) {
 	r.goBackground = func(task func(context.Context)) { tasks.Go(func() { task(ctx) }) }
 	r.stopBackground = func() { cancel(); tasks.Wait() }
 	for _, check := range hook.Orphans(r.owner) {
-		tasks.Go(check.Stop) // stops the leftover command
+		tasks.Go(check.Stop)
 	}
 	for name, saved := range states {
 		found = append(found, r.adopt(name, saved, marked[name]))
@@ -171,13 +170,13 @@ func (r *Runner) adopt(name string, saved savedState, marked []process.ID) Adopt
 	a.saved, a.output.runStart = saved, saved.LogOffset
 	found := Adopted{Agent: name, Revision: saved.Revision, Stopping: !saved.KillAt.IsZero()}
 	if saved.Leader.PID != 0 {
-		// Leader is the agent's main process. false means that it is not a child of this process.
-		current := &run{Tree: process.NewTree(saved.Leader, false, r.cgroup.FindChild(name, saved.Leader), marked, &r.trees), startedAt: saved.Began}
+		// false means that it is not a child of this process.
+		current := &run{Tree: process.NewTree(saved.Leader, false, r.cgroup.FindChild(name, saved.Leader), marked, &r.trees), startedAt: saved.StartedAt}
 		current.stopping.Store(found.Stopping)
 		if r.supervise(a, current); saved.Leader.Gone() {
 			<-current.exitHandled
 		} else {
-			found.Began = saved.Began
+			found.Began = saved.StartedAt
 		}
 	}
 	return found
@@ -292,8 +291,8 @@ func (r *Runner) all() []*agent {
 func (r *Runner) workDir(name string) string   { return filepath.Join(r.Dir, agentsDir, name) }
 func (r *Runner) stateFile(name string) string { return filepath.Join(r.Dir, stateDir, name+".json") }
 
-// programFor returns the program to run for o, the argument of Bring. In demo mode, it substitutes
-// the placeholder for a missing command, for up to maxDemoAgents agents.
+// programFor returns the program to run for o. In demo mode, it substitutes the placeholder for a
+// missing command, for up to maxDemoAgents agents.
 func (r *Runner) programFor(o Request) (program, error) {
 	p, err := parse(o.Config)
 	if !r.Configs {

@@ -15,12 +15,11 @@ import (
 	"muster/wire"
 )
 
-// savedState is the contents of an agent's state file, from which a restarted hive (the daemon that
-// supervises agents, which are long-running programs) adopts the agent. The file exists as long as
-// the agent's directory does.
+// savedState is the contents of an agent's state file, from which a restarted hive adopts the
+// agent. The file exists as long as the agent's directory does.
 type savedState struct {
-	// Revision is a revision of the hive's declaration (its desired state) that contained this
-	// agent. It tells the agent's data from that of a later agent with the same name.
+	// Revision is a revision of the hive's declaration that contained this agent. It tells the
+	// agent's data from that of a later agent with the same name.
 	Revision uint64 `json:"revision"`
 
 	// The remaining fields describe the current run (one execution of the agent's program), and are
@@ -30,14 +29,14 @@ type savedState struct {
 	// hash of the config's JSON as written; loadStates may substitute the hash in MUSTER_MARK
 	TextHash  string    `json:"program,omitzero"`
 	Hash      string    `json:"value,omitzero"` // hash of the config's canonical JSON; older releases omit it
-	Began     time.Time `json:"began,omitzero"`
+	StartedAt time.Time `json:"began,omitzero"`
 	LogOffset int64     `json:"output,omitzero"`  // where this run's output starts in the log
 	KillAt    time.Time `json:"kill_at,omitzero"` // when to send SIGKILL; set once a stop has begun
 	TermSent  bool      `json:"told,omitzero"`    // the stop signal was sent; many programs abort on a second one
 
 	Address string `json:"address,omitzero"` // addressHash of the run's MUSTER_ADDRESS; older releases omit it
 
-	// The field "stop" of the run's config, which the config of a later Order may lack.
+	// The field "stop" of the run's config, which the config of a later Request may lack.
 	StopSignal    string `json:"stop_signal,omitzero"`
 	StopTimeoutMS int64  `json:"stop_timeout_ms,omitzero"`
 }
@@ -122,7 +121,7 @@ func (r *Runner) loadStates() (map[string]savedState, map[string][]process.ID, e
 		// has exited.
 		state := states[name]
 		if state.Leader != leader && state.Leader.Gone() && (p.Session == leader.PID || state.Leader.PID == 0 && leader.Gone()) {
-			states[name] = savedState{Revision: state.Revision, BootID: r.bootID, Leader: leader, TextHash: hash, Began: time.Now()}
+			states[name] = savedState{Revision: state.Revision, BootID: r.bootID, Leader: leader, TextHash: hash, StartedAt: time.Now()}
 		}
 	}
 	return states, marked, err

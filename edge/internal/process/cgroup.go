@@ -16,10 +16,9 @@ import (
 // Cgroup is the directory of a cgroup v2. The zero value means no cgroup: it contains no processes
 // and ignores writes.
 //
-// If systemd delegates a cgroup to the hive (the Muster daemon on a host), each agent (a program
-// that the hive supervises) runs in a child cgroup. Muster enables no controllers, so the kernel's
-// "no internal processes" rule does not apply: the hive itself can stay in the parent cgroup, and
-// systemd can restart it there.
+// If systemd delegates a cgroup to the hive, each agent runs in a child cgroup. Muster enables no
+// controllers, so the kernel's "no internal processes" rule does not apply: the hive itself can
+// stay in the parent cgroup, and systemd can restart it there.
 type Cgroup string
 
 // CgroupOf returns the cgroup of a process on a unified or hybrid hierarchy, or "" if it has none.

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Freeze pauses all members of the tree (a supervised main process and its descendants) with
-// SIGSTOP. It waits up to a second for them to stop, because a process in a system call may stop
-// only when the call returns. A timeout is not an error; [Tree.Frozen] reports the result.
+// Freeze pauses all members of the tree with SIGSTOP. It waits up to a second for them to stop,
+// because a process in a system call may stop only when the call returns. A timeout is not an
+// error; [Tree.Frozen] reports the result.
 func (t *Tree) Freeze(ctx context.Context) (err error) {
 	t.setPaused(true)
 	poll(ctx, time.Now().Add(time.Second), treePollInterval, func() bool {

@@ -6,8 +6,7 @@ import (
 	"strings"
 )
 
-// AgentMarkVar is the environment variable that holds the [Mark] of an agent, a long-running
-// program that Muster starts and supervises.
+// AgentMarkVar is the environment variable that holds the [Mark] of an agent.
 const AgentMarkVar = "MUSTER_MARK"
 
 // Mark is the value of an environment variable that Muster sets on a process that it starts.

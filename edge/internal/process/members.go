@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file finds and signals the members of a Tree: the leader (the main process of a supervised
-// program, called an agent) and all of its descendants. A process is a member if it is in the
-// tree's cgroup, was a member in the previous scan (Tree.known), has inherited the leader's mark or
-// tag, or is related to a member as described at selectMembers. The mark is an environment variable
-// and the tag is the value of an unenforced resource limit; both identify the leader.
+// This file finds and signals the members of a Tree: the leader and all of its descendants. A
+// process is a member if it is in the tree's cgroup, was a member in the previous scan
+// (Tree.known), has inherited the leader's mark or tag, or is related to a member as described at
+// selectMembers. The mark is an environment variable and the tag is the value of an unenforced
+// resource limit; both identify the leader.
 //
 // If /proc is mounted with hidepid, it hides processes that have changed their user or gained
 // capabilities. Such a process is Hidden: its parent, start time and environment are unreadable.

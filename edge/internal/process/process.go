@@ -1,6 +1,5 @@
 // Package process identifies, finds, pauses and stops the processes that Muster starts on a host:
-// agents (the long-running programs that the host's daemon, the hive, manages) and hooks
-// (operators' shell commands).
+// agents and hooks.
 //
 // Both can outlive the Muster process that started them, and the kernel reuses pids, so a process
 // is always identified by an [ID]. A [Mark] in the environment lets a restarted Muster find its

@@ -11,8 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file wraps the system calls that exist only on Linux. process_other.go has their stubs. An
-// ID identifies a process even if its pid is later reused.
+// This file wraps the system calls that exist only on Linux. process_other.go has their stubs.
 
 // waitOnPidfd blocks until the process exits or ctx is done. It waits in Go's network poller, so it
 // occupies no thread, and it works for processes that are not children of the caller. It returns

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// These stubs let the package build on systems other than Linux, where Muster does not run agents
-// (supervised programs). process_linux.go has the implementations and their documentation.
+// These stubs let the package build on systems other than Linux, where Muster does not run agents.
+// process_linux.go has the implementations and their documentation.
 
 func (ID) waitOnPidfd(context.Context) {}
 

@@ -16,10 +16,10 @@ import (
 	"muster/runtime/backoff"
 )
 
-// Tree is the set of processes of one running agent (a program that Muster supervises): the leader,
-// which was started in a new session, and all of its descendants, even if they leave that session.
-// These processes are the tree's members. A scan finds them by searching /proc, which hides some
-// processes if it is mounted with hidepid.
+// Tree is the set of processes of one running agent: the leader, which was started in a new
+// session, and all of its descendants, even if they leave that session. These processes are the
+// tree's members. A scan finds them by searching /proc, which hides some processes if it is mounted
+// with hidepid.
 //
 // This file waits for members to exit. members.go finds and signals them; freeze.go pauses them.
 type Tree struct {

@@ -66,7 +66,7 @@ func assetsOf(spec agentconfig.Spec) (all []asset) {
 
 func (a asset) isSecret() bool { return a.Secret.Name != "" }
 
-// digest returns the SHA-256 of an asset that is no secret.
+// digest returns the SHA-256 of an asset that is not a secret.
 func (a asset) digest() string {
 	if a.Text == nil {
 		return a.SHA256

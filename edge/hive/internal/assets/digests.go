@@ -24,8 +24,7 @@ type Digests struct {
 
 const maxDigests = 10_000
 
-// fileVersion changes with each write to a file. A program can set the time of modification back,
-// but not that of the change.
+// fileVersion changes with each write to a file. A program can set mtime back, but not ctime.
 type fileVersion struct {
 	device, inode     uint64
 	size              int64

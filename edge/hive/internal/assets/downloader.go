@@ -69,8 +69,8 @@ func (d *Downloader) Ahead() int {
 	return min(max(int(d.window)/wire.FileChunk, 1), maxAhead)
 }
 
-// Fetch fetches one chunk, in as many pieces as the window requires. The result has another length than
-// size if the stored chunk has.
+// Fetch fetches one chunk, in as many pieces as the window requires. The result's length differs
+// from size if the stored chunk's does.
 func (d *Downloader) Fetch(ctx context.Context, subject string, size int) (data []byte, err error) {
 	for redials := 0; len(data) < size; {
 		piece, asked, err := d.piece(ctx, subject, len(data), size)

@@ -55,8 +55,8 @@ type installation struct {
 }
 
 // Install gives each file of spec, which must have been staged, its stored contents in the agent's
-// directory. The agent must not be running. Install removes the unchanged files of the version before,
-// and never deletes what the agent keeps at other paths; see [installation.moveAside].
+// directory. The agent must not be running. Install removes the unchanged files of the previous
+// version, and never deletes what the agent keeps at other paths; see [installation.moveAside].
 //
 // notice is what the operator should know about, or "". It is valid even if Install fails.
 func (c Cache) Install(spec agentconfig.Spec) (notice string, err error) {
@@ -109,8 +109,8 @@ func (in *installation) install(spec agentconfig.Spec) error {
 
 func (in *installation) abs(name string) string { return filepath.Join(in.workDir, name) }
 
-// remove deletes a file of the version before, and the directories that become empty. A file that the
-// agent has changed stays, as its own.
+// remove deletes a file of the previous version, and the directories that become empty. A file that
+// the agent has changed stays, as its own.
 func (in *installation) remove(name string) {
 	key := in.Paths[name]
 	delete(in.Paths, name)

@@ -12,18 +12,18 @@ import (
 	"muster/internal/agentconfig"
 )
 
-// This file deals with what an agent has left in the way of a file: its own data at the file's path, a
-// parent that is no directory, and directories that the hive may not write to.
+// This file deals with what an agent has left in the way of a file: its own data at the file's
+// path, a parent that is not a directory, and directories that the hive may not write to.
 
-// move records that something of the agent's was moved aside.
+// move records that a file or directory of the agent was moved aside.
 type move struct {
 	From string `json:"from"`
 	To   string `json:"to"`
 }
 
-// blockedParent returns the parent of name that exists but is no directory, or "". A symbolic link to a
-// directory counts as one, unless it leads out of the agent's directory. blockedParent unlocks the
-// parents before that one.
+// blockedParent returns the parent of name that exists but is not a directory, or "". A symbolic
+// link to a directory counts as one, unless it leads out of the agent's directory. blockedParent
+// unlocks the parents before that one.
 func (in *installation) blockedParent(name string) string {
 	for i, c := range name {
 		if c != '/' {
@@ -41,8 +41,8 @@ func (in *installation) blockedParent(name string) string {
 	return ""
 }
 
-// unlock makes a directory accessible to the hive. If it was read-only, it is so again after the
-// installation. A failure shows when the directory is used.
+// unlock makes a directory accessible to the hive. If it was read-only, its mode is restored after
+// the installation. A failure surfaces when the directory is used.
 func (in *installation) unlock(name string, info fs.FileInfo) {
 	if !info.IsDir() || info.Mode()&0o700 == 0o700 || os.Chmod(in.abs(name), info.Mode()|0o700) != nil {
 		return

@@ -139,9 +139,9 @@ func (c Cache) writeSmall(ctx context.Context, s *Source, f *os.File, a asset) (
 	return os.WriteFile(c.path(sumPrefix+a.key()), []byte(digestOf(data)), 0o600)
 }
 
-// download completes f, which may hold the beginning of the file, and verifies it. resumable is true
-// if it failed because of the transfer, so that what f holds is worth keeping. wrote is told how
-// many bytes f holds after each chunk.
+// download completes f, which may hold the beginning of the file, and verifies it. resumable is
+// true if it failed because of the transfer, so that what f holds is worth keeping. wrote is called
+// with the size of f after each chunk.
 func (c Cache) download(ctx context.Context, s *Source, f *os.File, digest string, size int64, wrote func(size int64)) (resumable bool, err error) {
 	if size > wire.FileChunk { // small files do not wait for large ones
 		if err := s.downloads.Acquire(ctx, 1); err != nil {

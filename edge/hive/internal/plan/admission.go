@@ -11,15 +11,13 @@ import (
 
 var errNoCommand = errors.New(`config has no "command" (declare {} to stop the process)`)
 
-// admission separates the config declared for an agent (a program on this host) from the config
-// that the hive (the daemon that manages the agents) has accepted. With --run, they can differ while the declared
-// config is rejected: the agent then keeps the process, health checks, service registration and
-// restart behaviour of the accepted one.
+// admission separates the config declared for an agent from the config that the hive has accepted.
+// With --run, they can differ while the declared config is rejected: the agent then keeps the
+// process, health checks, service registration and restart behaviour of the accepted one.
 //
-// With --run (plan.runsConfigs; plan is the hive's state machine), the hive's built-in runner
-// starts the command in a config. With --on-change, the hive passes configs unchecked to the
-// operator's shell command. With neither flag, it rejects a config that has a command. The desired
-// states are up, paused (frozen), offline (stopped) and destroyed.
+// With --run (Options.RunsConfigs), the runner starts the command in a config. With --on-change,
+// the hive passes configs unchecked to that hook. With neither flag, it rejects a config that has a
+// command.
 type admission struct {
 	desiredConfig string           // the declared config, as JSON; "" for none
 	config        string           // the accepted config; "" for none
@@ -31,8 +29,8 @@ type admission struct {
 }
 
 // ParseConfig parses a config. If it is invalid, the Spec is empty, so that nothing is started. The
-// exception is an invalid "service" field (the agent's service registration): the error is then
-// returned with a Spec whose command can be started.
+// exception is an invalid "service" field: the error is then returned with a Spec whose command can
+// be started.
 func ParseConfig(config string) (agentconfig.Spec, error) {
 	spec, err := agentconfig.Parse(wire.Config(config))
 	if invalid, ok := errors.AsType[*agentconfig.Error](err); ok && !strings.HasPrefix(invalid.Field, "service") {

@@ -14,10 +14,7 @@ import (
 // agent.
 const maxInconclusiveChecks = 3
 
-// backend is the state of an agent's registration as a backend of a service; [agent] embeds it. An
-// agent is a program that the hive (this host's daemon) manages. The registration is a lease held
-// with "resolve", Muster's service discovery. This file does no I/O. It is part of plan, the hive's
-// state machine, and lists in plan.leaseUpdates the agents whose lease the event loop must update.
+// backend is the state of an agent's registration as a backend of a service; [agent] embeds it.
 //
 // An agent is registered while it passes its health checks, and is not reported as up while its
 // registration is pending. Before a planned stop, the hive deregisters the agent, waits for resolve

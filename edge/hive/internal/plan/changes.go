@@ -8,9 +8,8 @@ import (
 	"muster/wire"
 )
 
-// This file schedules changes. A change is one attempt to apply the desired state to an agent (a
-// workload on this host). The plan, which is the hive's state machine, decides which changes start,
-// which are cancelled and when failed ones are retried. It performs no I/O.
+// This file schedules changes. A change is one attempt to apply the desired state to an agent. The
+// plan decides which changes start, which are cancelled and when failed ones are retried.
 
 // Action names an agent and the state to apply to it or to check.
 type Action struct {
@@ -29,11 +28,11 @@ type Change struct {
 	HasRun       bool   // the agent has had a process on this hive, so its directory should exist
 }
 
-// StartChanges returns the changes to start now. The caller must pass each of them to finishChange
+// StartChanges returns the changes to start now. The caller must pass each of them to FinishChange
 // when it has finished.
 func (p *Plan) StartChanges(now time.Time) []Change {
 	var changes []Change
-	p.updateDrains(now) // a drain is the wait between deregistering an agent and stopping it
+	p.updateDrains(now)
 	free, _ := p.freeSlots(now)
 	for range free {
 		a := p.nextDue(now)
@@ -112,7 +111,7 @@ func (p *Plan) freeSlots(now time.Time) (n int, nextFree time.Time) {
 }
 
 // CancelStaleChanges returns the changes to cancel now, because they have not matched their agent's
-// goal for staleChangeGrace. The caller still passes them to finishChange. It must be called after
+// goal for staleChangeGrace. The caller still passes them to FinishChange. It must be called after
 // every event, because it also starts that grace period.
 func (p *Plan) CancelStaleChanges(now time.Time) []Action {
 	var actions []Action
@@ -143,7 +142,7 @@ func (p *Plan) Idle(name string) bool {
 // Cancelled reports whether the plan has cancelled the agent's change, which must be in progress.
 func (p *Plan) Cancelled(name string) bool { return p.agents[name].change.cancelled }
 
-// NextWakeup returns when startChanges or cancelStaleChanges will next have work if no other event
+// NextWakeup returns when StartChanges or CancelStaleChanges will next have work if no other event
 // occurs, or zero for never.
 func (p *Plan) NextWakeup(now time.Time) time.Time {
 	var next time.Time
@@ -215,7 +214,7 @@ func (p *Plan) FinishChange(finished Action, problem string, now time.Time) (nee
 
 // InheritChange registers a change that an earlier hive process left unfinished, and that the
 // caller is now terminating. No other change starts for the agent until the caller passes the
-// returned action to finishChange. revision is the agent's dataRevision at the time of the original
+// returned action to FinishChange. revision is the agent's dataRevision at the time of the original
 // change.
 func (p *Plan) InheritChange(name string, revision uint64, now time.Time) Action {
 	a := p.agent(name)

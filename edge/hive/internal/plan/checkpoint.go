@@ -8,12 +8,10 @@ import (
 	"muster/wire"
 )
 
-// Checkpoint is the state that a hive (the daemon of a managed host) saves on disk for each agent
-// (a program that it manages). Unlike the status report that the hive writes to NATS, it survives
+// Checkpoint is the state that a hive saves on disk for each agent. Unlike the report, it survives
 // the loss or restore of a bucket.
 //
-// The agents' desired state comes from the hive's declaration, which has numbered revisions. If an
-// agent is declared under the name of a destroyed one, its "replaces" field holds a revision
+// If an agent is declared under the name of a destroyed one, its "replaces" field holds a revision
 // number. If Revision is at most that number, the data on this host is the old agent's, and the
 // hive destroys it before it starts the new agent.
 type Checkpoint struct {
@@ -79,7 +77,6 @@ func (p *Plan) Restore(saved Saved) {
 	for name, c := range saved.Agents {
 		a := p.agent(name)
 		a.dataRevision, a.settled, a.revisionOnDisk = c.Revision, c.Settled, c.Revision != 0
-		// runsConfigs means that the hive itself executes configs, and so parses them into a.spec.
 		if p.acceptConfig(a, c.Config); p.opts.RunsConfigs && c.Service != "" {
 			a.service, a.discoverable = agentconfig.Service{Name: c.Service, Drain: time.Duration(c.DrainMS) * time.Millisecond}, true
 		}
@@ -91,7 +88,7 @@ func (p *Plan) Restore(saved Saved) {
 }
 
 // deriveCheckpoints builds checkpoints from the file of an older release, which saved only the
-// declaration (the desired state of all agents).
+// declaration.
 func deriveCheckpoints(saved Saved) map[string]Checkpoint {
 	all := map[string]Checkpoint{}
 	// saved.Record is the declaration's JSON. If it is empty or invalid, there are no checkpoints.

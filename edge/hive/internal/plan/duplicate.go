@@ -7,11 +7,11 @@ import (
 	"muster/wire"
 )
 
-// duplicateDetector detects a second process that runs under the name of this hive (the daemon that
-// manages one host). Each hive regularly writes a status report to a NATS KV key with the hive's
-// name, so the detector checks that key for reports by other processes. Reports stored before this
-// process's first one are ignored, because they may come from its predecessor, the process that ran
-// before a restart. One report of the predecessor may also arrive late.
+// duplicateDetector detects a second process that runs under the name of this hive. Each hive
+// regularly writes its report to the key with its name, so the detector checks that key for reports
+// by other processes. Reports stored before this process's first one are ignored, because they may
+// come from its predecessor, the process that ran before a restart. One report of the predecessor
+// may also arrive late.
 type duplicateDetector struct {
 	self        string    // this process's identifier in reports
 	startedAt   time.Time // when this process started, by the local clock

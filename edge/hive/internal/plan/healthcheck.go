@@ -11,16 +11,14 @@ import (
 	"muster/wire"
 )
 
-// This file decides when to health-check each agent (a program that the hive, the daemon on this
-// host, manages), and what the results mean. A check passes, fails or is inconclusive. After a
-// change (applying a desired state, such as up or paused), the hive reports the agent's state as
-// unknown until a check has passed. Outside the grace period (see below), two failures without a
-// pass between them make the hive apply the state again, which restarts the agent. This code
-// performs no I/O; the hive's event loop runs the checks.
+// This file decides when to health-check each agent, and what the results mean. A check passes,
+// fails or is inconclusive. After a change, the hive reports the agent's state as unknown until a
+// check has passed. Outside the grace period (see below), two failures without a pass between them
+// make the hive apply the state again, which restarts the agent.
 
 const (
 	MaxConcurrentChecks = 8
-	slowCheck           = time.Second      // a check that has run this long stops counting towards maxConcurrentChecks
+	slowCheck           = time.Second      // a check that has run this long stops counting towards MaxConcurrentChecks
 	CheckTimeout        = 10 * time.Second // a check that takes longer is inconclusive
 )
 
@@ -39,8 +37,8 @@ const (
 	firstCheckDelayAfterExit = 500 * time.Millisecond
 )
 
-// checkScheduler is the part of the plan (the hive's state machine) that orders health checks.
-// There may be a thousand checks a second, so handling one must not iterate over all agents.
+// checkScheduler is the part of the plan that orders health checks. There may be a thousand checks
+// a second, so handling one must not iterate over all agents.
 type checkScheduler struct {
 	checkQueue     []*agent      // agents waiting for a check, sorted by checkDue
 	checking       []*agent      // agents with a check in progress
@@ -71,7 +69,7 @@ type health struct {
 }
 
 // passTTL returns how long a passed check counts as evidence of health: three intervals plus the
-// agent's check timeout (at least checkTimeout), or the time to check all agents three times if
+// agent's check timeout (at least CheckTimeout), or the time to check all agents three times if
 // that is longer.
 func (p *Plan) passTTL(a *agent) time.Duration {
 	return max(3*p.opts.CheckInterval+max(CheckTimeout, a.spec.Check.Timeout), 3*p.totalCost/MaxConcurrentChecks)
@@ -102,7 +100,7 @@ func (s *checkScheduler) stopChecks(a *agent) {
 // (the state is unknown) or the agent has no checks, it removes the agent from service discovery
 // instead.
 func (p *Plan) startChecks(a *agent, now time.Time) {
-	p.updateBackend(a) // reconcile its service discovery registration
+	p.updateBackend(a)
 	if a.checked = a.checked || p.opts.HasCheckCommand; !a.checked || a.state == wire.StateUnknown {
 		p.deregister(a)
 		return
@@ -110,16 +108,15 @@ func (p *Plan) startChecks(a *agent, now time.Time) {
 	a.changedAt = now
 	a.checkDue, a.graceUntil = now, now.Add(backoff.After(a.recoveries, minStartupGrace, maxStartupGrace))
 	switch {
-	// The first check is delayed only if the runner (the hive's process supervisor) has just
-	// started a process. The last condition detects a process that an earlier run of the hive
-	// started.
+	// The first check is delayed only if the runner has just started a process. The last condition
+	// detects a process that an earlier run of the hive started.
 	case !p.opts.HasRunner || a.state != wire.Up || a.previous != nil && !a.adoptedStart.IsZero():
 	case a.lastExit != "": // the previous process exited unexpectedly
 		a.checkDue = now.Add(firstCheckDelayAfterExit)
 	default:
 		a.checkDue = now.Add(firstCheckDelay)
 	}
-	if a.checkStarted.IsZero() { // otherwise finishCheck enqueues the agent
+	if a.checkStarted.IsZero() { // otherwise FinishCheck enqueues the agent
 		p.enqueue(a)
 	}
 }
@@ -157,8 +154,9 @@ func (p *Plan) DueChecks(now time.Time) (start []Check, cancel []string, next ti
 	return start, cancel, time.Time{}
 }
 
-// FinishCheck records the result of a check: nil if it passed, a [hook.CheckFailure] if it failed, and any
-// other error if it was inconclusive. reapply is true if the agent's state must be applied again.
+// FinishCheck records the result of a check: nil if it passed, a [hook.CheckFailure] if it failed,
+// and any other error if it was inconclusive. reapply is true if the agent's state must be applied
+// again.
 func (p *Plan) FinishCheck(name string, result error, now time.Time) (reapply bool) {
 	a := p.agents[name]
 	cost, outdated := min(now.Sub(a.checkStarted), slowCheck), a.checkOutdated
@@ -185,7 +183,7 @@ func (p *Plan) markUnhealthy(a *agent) {
 	p.deregister(a)
 }
 
-// evaluateCheck updates the agent's health from a check result; see finishCheck.
+// evaluateCheck updates the agent's health from a check result; see FinishCheck.
 func (p *Plan) evaluateCheck(a *agent, result error, now time.Time) (reapply bool) {
 	// This is the first error of an agent that is already reported as unknown. Its state will not
 	// change, so nothing else would schedule the status report that carries the error's text.

@@ -7,7 +7,7 @@ import (
 	"muster/wire"
 )
 
-// This file records what has gone wrong with an agent that may be in sync again. It performs no I/O.
+// This file records what has gone wrong with an agent that may be in sync again.
 
 const (
 	// noticeLifetime is how long a notice is reported. A later change does not end it, because an

@@ -6,9 +6,9 @@ import (
 	"muster/wire"
 )
 
-// offlineStart is the part of plan, the hive's state machine, that tracks the agents that were
-// started from the cached declaration. When the live declaration arrives, the hive gives each of
-// those agents the state declared there, and stops any that are not declared.
+// offlineStart is the part of the plan that tracks the agents that were started from the cached
+// declaration. When the live declaration arrives, the hive gives each of those agents the state
+// declared there, and stops any that are not declared.
 //
 // "Offline start" means a start without NATS. The agent state wire.Offline is unrelated: it means
 // stopped.
@@ -56,8 +56,8 @@ func (p *Plan) SetCachedDeclaration(revision uint64, record []byte) error {
 }
 
 // trackOfflineStart adds the agent to startedOffline if applying the cached declaration may start
-// it. A hive applies states either with its own supervisor (hasRunner), which starts nothing for
-// "paused", or with an operator's shell command, which might start the agent even for "paused".
+// it. A hive applies states either with the runner, which starts nothing for "paused", or with a
+// hook, which might start the agent even for "paused".
 func (p *Plan) trackOfflineStart(a *agent) {
 	starts := a.desiredState == wire.Up && !a.running || a.desiredState == wire.Paused && !p.opts.HasRunner
 	if _, tracked := p.startedOffline[a.name]; p.fromCache && starts && !tracked {

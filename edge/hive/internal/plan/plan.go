@@ -11,8 +11,8 @@ import (
 	"muster/wire"
 )
 
-// Backoff after a failed change (an attempt to apply a state to an agent) or an unexpected exit: it
-// starts at minRetryDelay and doubles up to maxRetryDelay.
+// Backoff after a failed change or an unexpected exit: it starts at MinRetryDelay and doubles up to
+// maxRetryDelay.
 const (
 	MinRetryDelay = time.Second
 	maxRetryDelay = 30 * time.Second
@@ -225,7 +225,7 @@ func (p *Plan) setDesired(revision uint64, declared map[string]declaredAgent) {
 			}
 		}
 		if a.desiredState != oldState || a.desiredConfig != oldDesiredConfig || a.unverified != wasUnverified {
-			p.admit(a) // accept or reject the declared config
+			p.admit(a)
 		}
 		p.resolveOfflineStart(a) // stop the agent if only the cached declaration listed it
 		if a.goal() != oldGoal || a.config != oldConfig {
@@ -247,12 +247,11 @@ func (p *Plan) resetForNewGoal(a *agent) {
 		a.restoreRestarts(p.revision)
 	}
 	if a.hadGoal || a.goal() != wire.Up {
-		// recoveries counts the restarts that failed health checks caused.
 		a.exits, a.lastExit, a.restarting, a.unhealthy, a.recoveries = 0, "", false, false, 0
 		a.incidents.forgetCrashes()
 	}
 	if a.hadGoal {
-		a.restarts, a.previous = 0, nil // previous: the entry in the previous hive process's report
+		a.restarts, a.previous = 0, nil
 	}
 	a.hadGoal, a.starting = true, true
 	p.updateBackend(a)
@@ -290,7 +289,7 @@ func (p *Plan) ProcessOutdated(name string) {
 	p.updateBackend(a)
 }
 
-// SetProcessInfo records, just before finishChange, whether the runner has a process for the agent
+// SetProcessInfo records, just before FinishChange, whether the runner has a process for the agent
 // and whether health checks apply to it.
 func (p *Plan) SetProcessInfo(name string, running, checked bool) {
 	a := p.agents[name]
@@ -323,10 +322,10 @@ func (p *Plan) ProcessExited(name, reason string, uptime time.Duration, now time
 	p.ScheduleReport(now)
 }
 
-// Prune removes from the plan (the hive's state machine) the agents that are no longer in the
-// hive's declaration (its desired state) and have no process or data left on this host, and returns
-// their names. An undeclared agent that may still have data stays in the plan, because the hive
-// needs its dataRevision to recognize and destroy that data if the name is used for a new agent.
+// Prune removes the agents that are no longer declared and have no process or data left on this
+// host, and returns their names. An undeclared agent that may still have data stays in the plan,
+// because the hive needs its dataRevision to recognize and destroy that data if the name is used
+// for a new agent.
 func (p *Plan) Prune() (names []string) {
 	if !p.seenLive { // no declaration has arrived from NATS yet; a cached one may be outdated
 		return nil
@@ -336,8 +335,7 @@ func (p *Plan) Prune() (names []string) {
 			return false
 		}
 		// Clear the agent's config, so that the hive does not fall back on it if the agent is
-		// declared again with an invalid one. An unidentified agent is one whose process the hive
-		// adopted without knowing its config.
+		// declared again with an invalid one.
 		if a.spec.Command != nil || a.unidentified {
 			p.acceptConfig(a, "")
 		}
@@ -348,7 +346,7 @@ func (p *Plan) Prune() (names []string) {
 			return false
 		}
 		delete(p.agents, a.name)
-		names, p.saveNow = append(names, a.name), true // saveNow: write the hive's state to disk
+		names, p.saveNow = append(names, a.name), true
 		return true
 	})
 	p.leaseUpdates = slices.DeleteFunc(p.leaseUpdates, func(a *agent) bool { return p.agents[a.name] != a })

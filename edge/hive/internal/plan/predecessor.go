@@ -7,10 +7,9 @@ import (
 	"muster/wire"
 )
 
-// lineage, which is embedded in agent, tracks whether the data of an agent (a managed workload) on
-// this host belongs to the currently declared agent or to a predecessor. A predecessor is an
-// earlier agent of the same name that was destroyed in the declaration: the desired state of this
-// hive (the host's daemon), a NATS KV record with numbered revisions.
+// lineage, which is embedded in agent, tracks whether the data of an agent on this host belongs to
+// the currently declared agent or to a predecessor. A predecessor is an earlier agent of the same
+// name that was destroyed in the declaration.
 //
 // An agent that is created over a destroyed one has a "replaces" field, which holds the last
 // revision before its creation. Data from that revision or an earlier one belongs to the
@@ -18,13 +17,13 @@ import (
 // revision that declared the predecessor destroyed.
 //
 // The data outlives the hive process, so the next process reads the data's revision from the last
-// report (the status that the hive stores in NATS). The new agent therefore starts only after a
-// stored report shows that the predecessor is gone. Otherwise, after a crash, the next process would
-// read the predecessor's revision, attribute the new agent's data to it, and destroy that data.
+// report. The new agent therefore starts only after a stored report shows that the predecessor is
+// gone. Otherwise, after a crash, the next process would read the predecessor's revision, attribute
+// the new agent's data to it, and destroy that data.
 //
-// The data's revision is recorded in the report, in the hive's cache on disk and in the process
-// supervisor's state file. Each may be outdated, so the hive uses the highest of the three, which
-// errs towards retaining the data. Before destroying data, the hive also looks up "replaces" in the
+// The data's revision is recorded in the report, in the hive's cache on disk and in the runner's
+// state file. Each may be outdated, so the hive uses the highest of the three, which errs towards
+// retaining the data. Before destroying data, the hive also looks up "replaces" in the
 // declaration's history, because a record that was copied from another bucket carries that bucket's
 // revision numbers, which mean nothing here.
 type lineage struct {
@@ -47,12 +46,12 @@ func (a *agent) replacedBy(replaces, revision uint64) bool {
 }
 
 // applyReplaces applies an agent's "replaces" value from the current declaration, whose revision is
-// p.revision. p is the hive's state machine.
+// p.revision.
 func (p *Plan) applyReplaces(a *agent, replaces uint64) {
 	replaced := a.replacedBy(replaces, p.revision) && (replaces != a.replaces || a.unverified)
 	a.replaces, a.unverified = replaces, false
 	switch {
-	case a.state == wire.Destroyed || a.destroyFirst: // a.state is the actual state
+	case a.state == wire.Destroyed || a.destroyFirst:
 		a.settled = 0
 	case replaced && p.verifiesHistory:
 		a.unverified = true
@@ -76,7 +75,7 @@ func (p *Plan) settle(a *agent, replaced bool) {
 func (p *Plan) dataDestroyed(a *agent) {
 	a.dataRevision, a.settled, a.destroyFirst, a.unverified, p.saveSoon = 0, 0, false, false, true
 	p.acceptConfig(a, "")
-	p.admit(a) // accept or reject the declared config afresh
+	p.admit(a)
 }
 
 // PastRevision is an entry in the history of the hive's declaration.
@@ -190,7 +189,7 @@ func (p *Plan) LoadLastReport(r wire.Report) {
 
 // reportSent records that the write of r has begun. A restarted hive may read r from now on, even
 // if the write is never acknowledged. An agent that already has a reportedRevision keeps it until
-// reportStored, because the old report may still be the stored one.
+// ReportStored, because the old report may still be the stored one.
 func (p *Plan) reportSent(r wire.Report) {
 	for name, revision := range dataRevisions(r) {
 		if a := p.agents[name]; a.reportedRevision == 0 {

@@ -103,7 +103,7 @@ var events = map[byte]func(*world) bool{
 	},
 }
 
-// startChanges starts the changes that are due, and describes any violated invariant.
+// StartChanges starts the changes that are due, and describes any violated invariant.
 func (w *world) startChanges() string {
 	for _, a := range w.p.StartChanges(start.Add(maxRetryDelay)) {
 		w.running, w.commandRevision = &a.Action, a.DataRevision

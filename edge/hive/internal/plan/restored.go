@@ -15,7 +15,7 @@ import (
 )
 
 // This file protects agents from a declaration that was restored from a backup, and so may be older
-// than what runs on this host. It performs no I/O.
+// than what runs on this host.
 
 // restoreHold is the part of the plan that tracks restores.
 type restoreHold struct {

@@ -6,23 +6,21 @@ import (
 	"muster/wire"
 )
 
-// This file computes when a hive (the daemon of a managed host) next health-checks an agent (a
-// workload), and when it next writes its status report to NATS. Both happen more often shortly
-// after an agent or the desired state has changed.
+// This file computes when a hive next health-checks an agent, and when it next writes its report.
+// Both happen more often shortly after an agent or the desired state has changed.
 
 // minInterval is the shortest time between two scheduled checks of an agent, or two scheduled reports.
 const minInterval = 250 * time.Millisecond
 
 // decayingInterval returns half the time since a change, clamped between minInterval and regular.
-// The short intervals speed up rollouts (staged changes across many hives). A rollout proceeds only
-// once a check and a report show that the changed agent has been healthy for a configured time.
-// With the regular intervals, that evidence would arrive many seconds late.
+// The short intervals speed up rollouts. A rollout proceeds only once a check and a report show
+// that the changed agent has been healthy for a configured time. With the regular intervals, that
+// evidence would arrive many seconds late.
 func decayingInterval(sinceChange, regular time.Duration) time.Duration {
 	return min(max(sinceChange/2, minInterval), regular)
 }
 
-// nextCheck returns when to check an agent whose check has just ended. p.opts.CheckInterval is the regular
-// interval between checks.
+// nextCheck returns when to check an agent whose check has just ended.
 func (p *Plan) nextCheck(a *agent, now time.Time) time.Time {
 	// Use the short interval only if the agent has no failed checks. A second failure restarts the
 	// agent, so it gets a regular interval to recover from the first. Failures during the startup

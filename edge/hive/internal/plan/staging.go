@@ -11,8 +11,7 @@ import (
 // staging is the part of an [agent]'s state that tracks the preparation of a declared config: the
 // download of its files and secrets, and the lookup of its program if it would replace another. The
 // config is accepted only once both have succeeded. Until then the agent keeps the process, health
-// checks and registration of its last accepted config. This file does no I/O; fetch.go executes its
-// decisions.
+// checks and registration of its last accepted config.
 type staging struct {
 	awaitsAssets bool   // the declared config is valid, but not staged yet
 	lookupOnly   bool   // staging it needs no download, and so takes only a moment
@@ -44,7 +43,7 @@ type Fetch struct {
 }
 
 // DueFetches returns the declared configs to stage now, and the agents whose download is
-// no longer needed. The caller passes the outcome of each download to finishFetch, even if it cancels
+// no longer needed. The caller passes the outcome of each download to FinishFetch, even if it cancels
 // it. next is when a failed download is due again, or zero.
 func (p *Plan) DueFetches(now time.Time) (start []Fetch, cancel []string, next time.Time) {
 	for _, a := range p.sorted {

@@ -10,11 +10,10 @@ import (
 	"muster/wire"
 )
 
-// This file builds the report, the status document that a hive publishes about its agents (the
-// programs that it manages on its host), and decides when a new report is due. report.go sends it.
+// This file builds the hive's report, and decides when a new one is due.
 
 // A report is sent reportDelay after the latest event, so that it covers a burst of events, but no
-// later than maxReportDelay after the first one.
+// later than MaxReportDelay after the first one.
 const (
 	reportDelay    = 20 * time.Millisecond
 	MaxReportDelay = time.Second
@@ -34,7 +33,7 @@ type status struct {
 // previousStatus is an agent's entry in the last report of the previous hive process.
 type previousStatus struct {
 	wire.ReportAgent
-	revision uint64 // revision of the declaration (the hive's desired state) in that report
+	revision uint64 // revision of the declaration in that report
 }
 
 // restoreRestarts continues the restart count from the previous hive process, if the agent's
@@ -147,8 +146,8 @@ func (p *Plan) report(now time.Time) wire.Report {
 }
 
 // isReported reports whether the agent is listed in reports: it is declared, or is known to exist
-// on the host. If shell commands manage the agents instead of the built-in runner, the hive sees no
-// processes and relies on the last applied state.
+// on the host. If hooks manage the agents instead of the runner, the hive sees no processes and
+// relies on the last applied state.
 func (p *Plan) isReported(a *agent) bool {
 	return a.declared || p.held[a.name] != "" || a.desiredState != "" || a.running || !p.opts.HasRunner && a.state != wire.StateUnknown && a.state != wire.Destroyed
 }
@@ -163,8 +162,8 @@ func (a *agent) report(now time.Time) wire.ReportAgent {
 	return wire.ReportAgent{State: a.reportedState, Error: problem, Warning: a.warningText(), ConfigHash: wire.Config(config).Hash(), Starting: a.starting && a.reportedState == wire.StateUnknown}
 }
 
-// warningText explains a drain in progress (the wait between deregistering the agent and stopping
-// it), a stop or a download, or else returns the warning about a probable mistake in the config.
+// warningText explains a drain in progress, a stop or a download, or else returns the warning about
+// a probable mistake in the config.
 func (a *agent) warningText() string {
 	if a.draining && !a.keepsProcess() {
 		return fmt.Sprintf("deregistered; draining for %v before the stop", a.service.Drain)
@@ -200,9 +199,9 @@ func timestamp(t time.Time) *time.Time {
 	return new(t.UTC().Truncate(time.Millisecond))
 }
 
-// errorText describes the agent's current problem, or returns "". A change (a command that applies
-// a state) counts as a problem once it has run for longChange. The text gives its start time
-// instead of its duration, so that it is the same in successive reports.
+// errorText describes the agent's current problem, or returns "". A change counts as a problem once
+// it has run for longChange. The text gives its start time instead of its duration, so that it is
+// the same in successive reports.
 func (a *agent) errorText(now time.Time) string {
 	text := a.changeError
 	if text == "" && a.reportedState == wire.StateUnknown {
