@@ -137,23 +137,23 @@ func TestSync_MatchesTheBucket(t *testing.T) {
 		spoil  func([]wire.Revision) ([]wire.Revision, error)
 	}{
 		"with a history":         {bucket: spec.Labels},
-		"without one":            {bucket: spec.Reported},
+		"without a history":      {bucket: spec.Reported},
 		"scans are interrupted":  {spec.Labels, func(b []wire.Revision) ([]wire.Revision, error) { return b[:len(b)/2], errors.New("cut") }},
 		"a follower lags behind": {spec.Labels, func(b []wire.Revision) ([]wire.Revision, error) { return b[:len(b)/2], nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				r, dice := newFixture(t, natstest.Start(t), c.bucket), rand.New(rand.NewPCG(1, 2))
+				r, random := newFixture(t, natstest.Start(t), c.bucket), rand.New(rand.NewPCG(1, 2))
 				r.bucket.corruptScan = c.spoil
 				stream, err := r.js.Stream(t.Context(), wire.BucketStream(c.bucket.Name))
 				r.must(err)
 				for step := range 150 {
-					n := dice.IntN(80)
-					switch key := fmt.Sprint("k", n); dice.IntN(12) {
+					n := random.IntN(80)
+					switch key := fmt.Sprint("k", n); random.IntN(12) {
 					case 0:
 						r.put(300, func(int) int { return n })
 					case 1, 2:
-						r.put(n, func(int) int { return dice.IntN(80) })
+						r.put(n, func(int) int { return random.IntN(80) })
 					case 3, 4:
 						r.send(key, "", nats.Header{wire.HeaderKVOperation: {wire.KVDelete}})
 						delete(r.want, key)
@@ -165,7 +165,7 @@ func TestSync_MatchesTheBucket(t *testing.T) {
 					default:
 						r.put(1, func(int) int { return n })
 					}
-					if <-r.js.PublishAsyncComplete(); dice.IntN(2) == 0 {
+					if <-r.js.PublishAsyncComplete(); random.IntN(2) == 0 {
 						r.check(fmt.Sprint("step ", step))
 					}
 				}

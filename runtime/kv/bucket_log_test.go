@@ -23,7 +23,7 @@ func TestMessage_HasAnIDIfALeaderChangeCanDuplicateIt(t *testing.T) {
 		"nothing is replicated":          {spec.Wanted, 1, false, ""},
 		"the bucket is replicated":       {spec.Wanted, 3, false, "w1"},
 		"only the events are replicated": {spec.Wanted, 1, true, "w1"},
-		"both have":                      {spec.Wanted, 3, true, "w1"},
+		"both are replicated":            {spec.Wanted, 3, true, "w1"},
 		"a bucket without events":        {spec.Backends, 3, true, ""},
 		"network configs have no events": {spec.Networks, 3, true, ""},
 	} {
@@ -33,7 +33,7 @@ func TestMessage_HasAnIDIfALeaderChangeCanDuplicateIt(t *testing.T) {
 		if got := m.Header.Get(jetstream.MsgIDHeader); got != c.id {
 			t.Errorf("%s: id %q, want %q", name, got, c.id)
 		}
-		if memo := k.message(store.Entry{Key: "_req.set.h1.a.x"}); memo.Header.Get(jetstream.MsgIDHeader) != "" {
+		if record := k.message(store.Entry{Key: "_req.set.h1.a.x"}); record.Header.Get(jetstream.MsgIDHeader) != "" {
 			t.Errorf("%s: an idempotency record has an id", name)
 		}
 	}

@@ -12,11 +12,11 @@ import (
 
 func TestRemovals(t *testing.T) {
 	r := newRemovals(300, 300)
-	explain := func(messages, last uint64, ok bool, unsure int) {
+	explain := func(messages, last uint64, ok bool, candidates int) {
 		t.Helper()
 		got, keys := r.explain(messages, last)
-		if got != ok || len(keys) != unsure {
-			t.Fatalf("explain(%d, %d): %t, %v, want %t and %d keys", messages, last, got, keys, ok, unsure)
+		if got != ok || len(keys) != candidates {
+			t.Fatalf("explain(%d, %d): %t, %v, want %t and %d keys", messages, last, got, keys, ok, candidates)
 		}
 	}
 	explain(300, 300, true, 0)
@@ -78,12 +78,12 @@ func TestRemovals_SilentRemovalsAreNeverExplained(t *testing.T) {
 				delete(held, k)
 			case 1, 2:
 				before := fmt.Sprint(maps.Clone(held))
-				ok, unsure := r.explain(messages(), last)
+				ok, candidates := r.explain(messages(), last)
 				if ok && len(hidden) > 0 {
 					t.Fatalf("explained, with %s at %d", before, last)
 				}
 				clear(hidden)
-				for _, k := range unsure {
+				for _, k := range candidates {
 					if held[k] == depth && r.markFull(k, messages(), last) {
 						clear(hidden)
 					}

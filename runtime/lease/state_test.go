@@ -40,9 +40,9 @@ func (n *fakeRegistry) do(r request) error {
 func TestState_ConvergesOnTheDesiredLease(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, n, now := state{renewInterval: time.Second, mayTakeOver: rapid.Bool().Draw(t, "program")}, fakeRegistry{held: map[string]string{}}, time.Unix(0, 0)
-		wishes, granted := []Backend{{}, {"web", "a:1"}, {"web", "b:1"}, {"api", "a:1"}}, !s.mayTakeOver
+		backends, granted := []Backend{{}, {"web", "a:1"}, {"web", "b:1"}, {"api", "a:1"}}, !s.mayTakeOver
 		if s.mayTakeOver {
-			wishes = wishes[:2]
+			backends = backends[:2]
 		}
 		ask := func(way func(request) error) func(*rapid.T) {
 			return func(t *rapid.T) {
@@ -61,7 +61,7 @@ func TestState_ConvergesOnTheDesiredLease(t *testing.T) {
 			}
 		}
 		t.Repeat(map[string]func(*rapid.T){
-			"wish":         func(t *rapid.T) { s = s.withDesired(rapid.SampledFrom(wishes).Draw(t, "backend")) },
+			"want":         func(t *rapid.T) { s = s.withDesired(rapid.SampledFrom(backends).Draw(t, "backend")) },
 			"answered":     ask(n.do),
 			"unsent":       ask(func(request) error { return errUnsent }),
 			"request lost": ask(func(request) error { return wire.ErrSilent }),

@@ -16,7 +16,7 @@ func TestDelay(t *testing.T) {
 		samples  []sample
 		at, want time.Duration
 	}{
-		{"prompt answers", []sample{{0, 299 * ms}}, 0, 0},
+		{"prompt replies", []sample{{0, 299 * ms}}, 0, 0},
 		{"a slow answer", []sample{{0, 800 * ms}}, 1800 * ms, 800 * ms},
 		{"a delay expires", []sample{{0, 800 * ms}}, 1801 * ms, 0},
 		{"a prompt reply does not end a delay", []sample{{0, 800 * ms}, {10 * ms, ms}}, 20 * ms, 800 * ms},

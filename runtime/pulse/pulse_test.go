@@ -78,26 +78,26 @@ func (l *simulation) run(process, server bool, readDelay time.Duration) (handled
 func TestDetector_NeverUnderestimatesAge(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := &simulation{detector: newDetector(0)}
-		calm := time.Duration(0)
+		healthySince := time.Duration(0)
 		for i := range 8 {
 			length := simStep * time.Duration(rapid.IntRange(1, 500).Draw(t, "length"))
-			which := rapid.SampledFrom([]string{"process stopped", "server stopped", "both stopped"}).Draw(t, "spell")
+			which := rapid.SampledFrom([]string{"process stopped", "server stopped", "both stopped"}).Draw(t, "runPhase")
 			if i%2 == 0 {
 				which, length = "runs", length+time.Second
 			}
 			moment := simStep * time.Duration(rapid.IntRange(0, 9).Draw(t, "moment"))
 			process, server := which == "runs" || which == "server stopped", which == "runs" || which == "process stopped"
 			for end := l.now + length; l.now < end; {
-				for sent, seems := range l.run(process, server, moment) {
-					if seems > sent+pingInterval+2*stallThreshold {
-						t.Fatalf("at %v a message sent at %v counts as sent at %v", l.now, sent, seems)
+				for sent, estimated := range l.run(process, server, moment) {
+					if estimated > sent+pingInterval+2*stallThreshold {
+						t.Fatalf("at %v a message sent at %v counts as sent at %v", l.now, sent, estimated)
 					}
-					if l.now-calm > pingInterval+3*stallThreshold && calm != 0 && seems != l.now {
-						t.Fatalf("at %v, without a stall since %v, a message sent at %v counts as sent at %v", l.now, calm, sent, seems)
+					if l.now-healthySince > pingInterval+3*stallThreshold && healthySince != 0 && estimated != l.now {
+						t.Fatalf("at %v, without a stall since %v, a message sent at %v counts as sent at %v", l.now, healthySince, sent, estimated)
 					}
 				}
 				if !process || !server {
-					calm = l.now
+					healthySince = l.now
 				}
 			}
 		}
@@ -108,20 +108,20 @@ func TestDetector_NeverUnderestimatesAge(t *testing.T) {
 func TestDetector_DetectsProcessStallWithoutAPing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := &simulation{detector: newDetector(0)}
-		spell := func(name string, process bool, most int) {
+		runPhase := func(name string, process bool, most int) {
 			for range rapid.IntRange(1, most).Draw(t, name) {
-				for sent, seems := range l.run(process, true, 0) {
-					if l.now-sent > stallThreshold+tickInterval && seems > sent {
-						t.Fatalf("at %v a message sent at %v counts as sent at %v", l.now, sent, seems)
+				for sent, estimated := range l.run(process, true, 0) {
+					if l.now-sent > stallThreshold+tickInterval && estimated > sent {
+						t.Fatalf("at %v a message sent at %v counts as sent at %v", l.now, sent, estimated)
 					}
 				}
 			}
 		}
 		for range 5 {
-			spell("runs", true, 300)
-			spell("stopped", false, 200)
+			runPhase("runs", true, 300)
+			runPhase("stopped", false, 200)
 		}
-		spell("runs", true, 20)
+		runPhase("runs", true, 20)
 	})
 }
 

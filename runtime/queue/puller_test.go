@@ -35,7 +35,7 @@ func startPuller(t *testing.T, url string, c jetstream.ConsumerConfig) *Durable 
 		_, err := l.JS.CreateOrUpdateStream(t.Context(), jetstream.StreamConfig{Name: "work", Subjects: []string{"work.>"}})
 		return err == nil
 	})
-	c.Durable, c.FilterSubject = "hands", "work.>"
+	c.Durable, c.FilterSubject = "workers", "work.>"
 	d := NewDurable(l, &fakeSource{}, "work", c)
 	durable.Store(d)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -57,7 +57,7 @@ func TestPuller_RetriesRejectedPullsOnceASecond(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
 		asked := atomic.Int32{}
-		_, err := natstest.Connect(t, url).Subscribe(wire.APIConsumerNext("work", "hands"), func(*nats.Msg) { asked.Add(1) })
+		_, err := natstest.Connect(t, url).Subscribe(wire.APIConsumerNext("work", "workers"), func(*nats.Msg) { asked.Add(1) })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -84,11 +84,11 @@ func TestPuller_RequestsOnlyFreeSlotsAfterReconnect(t *testing.T) {
 		}
 		waits := func(n int) func() bool {
 			return func() bool {
-				c, err := js.Consumer(t.Context(), "work", "hands")
+				c, err := js.Consumer(t.Context(), "work", "workers")
 				return err == nil && c.CachedInfo().NumWaiting == n
 			}
 		}
-		natstest.Eventually(t, limit, "it asks", waits(1))
+		natstest.Eventually(t, limit, "the puller sends a request", waits(1))
 		natstest.Eventually(t, limit, "the first connection is counted", func() bool { return d.link.Changes.Load() > 0 })
 		for range 3 {
 			changes := d.link.Changes.Load()
@@ -118,7 +118,7 @@ func TestDurable_CanceledPollLogsNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx, stop := context.WithCancel(t.Context())
-		d := NewDurable(l, &pollSpy{onPoll: stop}, "work", jetstream.ConsumerConfig{Durable: "hands"})
+		d := NewDurable(l, &pollSpy{onPoll: stop}, "work", jetstream.ConsumerConfig{Durable: "workers"})
 		d.state.Store(&durableState{})
 		d.Run(ctx)
 		if err := l.Close(t.Context()); err != nil {

@@ -49,7 +49,7 @@ type item struct {
 // delivery is one revision of a key, as delivered to this replica.
 type delivery struct {
 	*Message
-	receivedAt time.Duration // by Pulse.Awake, a clock that pauses while this process is stalled (stopped or suspended)
+	receivedAt time.Duration // by the stall detector's Awake clock, which pauses during stalls
 }
 
 // sameRevision also compares timestamps, because a recreated bucket reuses sequence numbers.

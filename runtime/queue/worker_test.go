@@ -81,21 +81,21 @@ func TestWorker_RedeliveryAcksNothing(t *testing.T) {
 	}
 	take("first", 7, made)
 	<-steps
-	take("first again", 7, made)
+	take("first, redelivered", 7, made)
 	take("an older revision", 6, made.Add(-time.Second))
 	acked("an older revision (nak)")
 	take("after a clock was set back", 8, made.Add(-time.Minute))
-	acked("an older revision (nak)", "first again")
+	acked("an older revision (nak)", "first, redelivered")
 	bucket.setCreated(made.Add(time.Second))
 	take("from a recreated bucket", 1, made.Add(2*time.Second))
-	acked("an older revision (nak)", "first again")
+	acked("an older revision (nak)", "first, redelivered")
 	finish <- struct{}{}
 	if r := <-steps; r != 1 {
 		t.Errorf("the worker continues with revision %d", r)
 	}
 	finish <- struct{}{}
 	c.goroutines.Wait()
-	acked("an older revision (nak)", "first again", "from a recreated bucket")
+	acked("an older revision (nak)", "first, redelivered", "from a recreated bucket")
 }
 
 // A step that panics is counted, logged with its stack, and retried after a pause.
@@ -112,8 +112,8 @@ func TestWorker_RetriesAStepThatPanics(t *testing.T) {
 	if p, _ := c.step(t.Context(), "r1", spec.Attempt{}); p.Changed || p.Wait == 0 || panics.Load() != 1 {
 		t.Errorf("got %+v with %d panics", p, panics.Load())
 	}
-	if said := log.String(); !strings.Contains(said, "key=r1") || !strings.Contains(said, "worker_test.go") {
-		t.Errorf("logged %q", said)
+	if logged := log.String(); !strings.Contains(logged, "key=r1") || !strings.Contains(logged, "worker_test.go") {
+		t.Errorf("logged %q", logged)
 	}
 	if p, _ := c.step(t.Context(), "r1", spec.Attempt{N: 1}); !p.Changed || panics.Load() != 1 {
 		t.Errorf("the retry returned %+v with %d panics", p, panics.Load())
@@ -126,11 +126,11 @@ func TestWorker_StalledReplicaAbandonsItsItem(t *testing.T) {
 	var done ackLog
 	before, on, after := make(chan bool), make(chan struct{}), make(chan bool)
 	c, bucket := newOfflineWorker(slog.New(slog.DiscardHandler), func(ctx context.Context, _ string, _ spec.Attempt) spec.Progress {
-		look, cancel := context.WithTimeout(ctx, time.Hour)
+		stepCtx, cancel := context.WithTimeout(ctx, time.Hour)
 		defer cancel()
-		before <- store.Awaited(look)
+		before <- store.Awaited(stepCtx)
 		<-on
-		after <- store.Awaited(look)
+		after <- store.Awaited(stepCtx)
 		return spec.Progress{}
 	})
 	stop := func(d time.Duration) { // simulates a stall of length d
@@ -157,13 +157,13 @@ func TestWorker_StalledReplicaAbandonsItsItem(t *testing.T) {
 	take("ours")
 	<-before
 	stop(AckWait)
-	take("ours again")
+	take("redelivered")
 	on <- struct{}{}
 	if !<-after {
 		t.Error("a redelivered item is not owned")
 	}
 	c.goroutines.Wait()
-	if !slices.Equal(done.entries, []string{"ours again"}) {
+	if !slices.Equal(done.entries, []string{"redelivered"}) {
 		t.Errorf("acks are %v", done.entries)
 	}
 }
@@ -175,15 +175,15 @@ func TestWorker_ItemAgeExcludesStalls(t *testing.T) {
 	start := time.Now()
 	now := pulse.Uptime(start)
 	clock.Beat(now - 10*time.Second)
-	came := delivery{receivedAt: clock.Awake(start.Add(-10 * time.Second))}
+	d := delivery{receivedAt: clock.Awake(start.Add(-10 * time.Second))}
 	for s := range 3 {
 		clock.Beat(now - time.Duration(10-s)*time.Second)
 	}
-	if age := c.age(came); age < 2*time.Second || age > 3*time.Second {
+	if age := c.age(d); age < 2*time.Second || age > 3*time.Second {
 		t.Errorf("during a stall of 8 s, the age is %v", age)
 	}
 	clock.Beat(now)
-	if age := c.age(came); age < 2*time.Second || age > 3*time.Second {
+	if age := c.age(d); age < 2*time.Second || age > 3*time.Second {
 		t.Errorf("after a stall of 8 s, the age is %v", age)
 	}
 }

@@ -20,7 +20,7 @@ func TestMirror_ReadsReturnEveryUpdate(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &Mirror[string]{parse: func([]byte) (string, error) { return "", nil }}
 		model, revision := map[string]uint64{}, uint64(0)
-		hear := func(key string, gone bool) {
+		receive := func(key string, gone bool) {
 			revision++
 			m.apply(wire.Revision{Key: key, Revision: revision, Marker: gone}, 1, time.Time{}, true)
 			if model[key] = revision; gone {
@@ -28,13 +28,13 @@ func TestMirror_ReadsReturnEveryUpdate(t *testing.T) {
 			}
 		}
 		for i := range largeGroup - 2 {
-			hear(fmt.Sprint("g.", i), false)
+			receive(fmt.Sprint("g.", i), false)
 		}
 		keys := rapid.SampledFrom([]string{"g.0a", "g.5a", "g.x", "g.y"})
 		var read, was []Item[string]
 		t.Repeat(map[string]func(*rapid.T){
-			"stored":  func(t *rapid.T) { hear(keys.Draw(t, "key"), false) },
-			"removed": func(t *rapid.T) { hear(keys.Draw(t, "key"), true) },
+			"stored":  func(t *rapid.T) { receive(keys.Draw(t, "key"), false) },
+			"removed": func(t *rapid.T) { receive(keys.Draw(t, "key"), true) },
 			"one": func(t *rapid.T) {
 				key := keys.Draw(t, "key")
 				if it, _ := m.Get(key); it.Revision != model[key] {

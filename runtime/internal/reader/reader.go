@@ -110,8 +110,7 @@ func (c *consumer) create(ctx context.Context, inbox string, timeout time.Durati
 	ctx, deny := context.WithCancelCause(ctx)
 	defer deny(nil)
 	if c.Optional { // the server reports a permission violation asynchronously, and never replies
-		// Tries installs a handler for a permission violation that names c.Filter. The deferred
-		// call removes the handler.
+		// Until this function returns, a permission violation that names c.Filter cancels the request.
 		defer c.Link.ExpectDenied(c.Filter, func() { deny(ErrNotPermitted) })()
 	}
 	created, err := c.Link.JS.CreateConsumer(ctx, c.Stream, jetstream.ConsumerConfig{
