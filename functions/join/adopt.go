@@ -25,8 +25,8 @@ func (f *function) adopt(ctx context.Context, r *spec.Request[wire.RackAdopt]) (
 		if err != nil {
 			return rackResult{}, err
 		}
-		answers := f.askStates(ctx, rackID, distinct(base.Known, base.Peers))
-		adoption, err := machine.Adopt(base, machine.Fresh{ID: f.NewID(), RackID: rackID}, answers, r.Body.Force)
+		replies := f.askStates(ctx, rackID, distinct(base.Known, base.Peers))
+		adoption, err := machine.Adopt(base, machine.Fresh{ID: f.NewID(), RackID: rackID}, replies, r.Body.Force)
 		if err != nil {
 			return rackResult{}, err
 		}
@@ -102,7 +102,8 @@ func (f *function) stageAdoptedConfig(ctx context.Context, rack string, a *machi
 			if err == nil && staged.generation != a.Network.Generation { // a concurrent request took the key
 				return stagedConfig{}, cmp.Or(f.deleteConfig(rack, staged), machine.ErrMoved)
 			}
-			// The result has no revision, so the config is never deleted: a concurrent request may use it.
+			// The result has no revision, so the config is never deleted: a concurrent request may
+			// use it.
 			return stagedConfig{generation: staged.generation}, err
 		case err != nil:
 			return stagedConfig{}, err

@@ -21,11 +21,8 @@ import (
 )
 
 // This file implements the ops that change a rack after it has joined: members changes its set of
-// sleds (servers), and configure and confirm replace its network config. Each version of the config
-// has a number, its generation. The generation in force is the one that the sleds should have now:
-// that of the config on trial (see configure) if there is one, and otherwise that of the last
-// confirmed config, Record.Accepted. The handlers store the change in the rack's record. They may
-// query the sleds but never modify them; a background loop does that later.
+// sleds, and configure and confirm replace its network config. The handlers store the change in the
+// rack's record. They may query the sleds but never modify them; the driver does that later.
 
 // rackResult is the result of reading or updating a rack's record.
 type rackResult = store.Result[*machine.Record]
@@ -58,7 +55,7 @@ func (f *function) runChange(ctx context.Context, rack string, from store.Origin
 	}
 }
 
-// applyChange updates the record with request, and puts the generation then in force into the
+// applyChange updates the record with request, and puts the resulting current generation into the
 // result's Note. The store saves the Note with the request's idempotency record. A retry thus gets
 // the same generation, even if a trial has timed out in the meantime.
 func (f *function) applyChange(ctx context.Context, rack string, from store.Origin, request func(*machine.Record, time.Time) (bool, error)) (rackResult, error) {
@@ -76,10 +73,8 @@ func (f *function) applyChange(ctx context.Context, rack string, from store.Orig
 
 // members handles join.members, which sets the member sleds of a rack.
 func (f *function) members(ctx context.Context, r *spec.Request[wire.RackMembers]) (any, error) {
-	// TrustQuorumPeers are the requested members, which will share the rack's secret.
 	rack, problems := r.IDs[0], rackconfig.CheckPeers(r.Body.TrustQuorumPeers)
 	peers := slices.SortedFunc(slices.Values(r.Body.TrustQuorumPeers), wire.Baseboard.Compare)
-	// Broken lists the rule violations in an error.
 	for _, b := range quorum.Broken(quorum.CheckSize("trust_quorum_peers", len(peers))) {
 		problems = append(problems, wire.Problem{Field: b.Field, Problem: b.Problem})
 	}
@@ -87,14 +82,14 @@ func (f *function) members(ctx context.Context, r *spec.Request[wire.RackMembers
 		return nil, invalidRequest(problems)
 	}
 	return f.runChange(ctx, rack, r.Origin, func(base *machine.Record) (rackResult, error) {
-		var answers []machine.SledReply
+		var replies []machine.SledReply
 		request := func(doc *machine.Record, now time.Time) (bool, error) {
-			return doc.SetMembers(base, peers, answers, now)
+			return doc.SetMembers(base, peers, replies, now)
 		}
-		// Try the request on a copy first. Because answers is still empty, ErrMoved here means that
+		// Try the request on a copy first. Because replies is still empty, ErrMoved here means that
 		// SetMembers needs the sleds' identities in order to decide.
 		if _, err := request(base.Clone(), f.Now()); errors.Is(err, machine.ErrMoved) {
-			answers = f.pollMembers(ctx, base, peers)
+			replies = f.pollMembers(ctx, base, peers)
 		}
 		return f.applyChange(ctx, rack, r.Origin, request)
 	})
@@ -106,25 +101,24 @@ const (
 )
 
 // pollMembers requests the identities of the sleds that hold, or are about to receive, a share of
-// the rack's secret (Concerned). If changing the members to peers would be rejected only because
-// some sleds did not reply (NeedsSilent), it repeats the requests until they do, or until
-// pollMargin before ctx's deadline.
+// the rack's secret. If changing the members to peers would be rejected only because some sleds did
+// not reply, it repeats the requests until they do, or until pollMargin before ctx's deadline.
 func (f *function) pollMembers(ctx context.Context, base *machine.Record, peers []wire.Baseboard) []machine.SledReply {
-	answers := f.askIdentities(ctx, base, base.Participants())
+	replies := f.askIdentities(ctx, base, base.Participants())
 	deadline, ok := ctx.Deadline()
 	if !ok {
-		return answers
+		return replies
 	}
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(-pollMargin))
 	defer cancel()
-	for base.NeedsSilent(peers, answers) && ctxtime.Sleep(ctx, pollPause) {
+	for base.NeedsSilent(peers, replies) && ctxtime.Sleep(ctx, pollPause) {
 		next := f.askIdentities(ctx, base, base.Participants())
 		if ctx.Err() != nil && base.NeedsSilent(peers, next) {
 			break // a poll that was cut short may list healthy sleds as unresponsive
 		}
-		answers = next
+		replies = next
 	}
-	return answers
+	return replies
 }
 
 // The default and maximum duration of a network trial. A trial blocks membership changes.
@@ -145,11 +139,11 @@ func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfi
 	}
 	rack := r.IDs[0]
 	return f.runChange(ctx, rack, r.Origin, func(base *machine.Record) (rackResult, error) {
-		answers := f.askIdentities(ctx, base, base.Peers)
-		if err := f.checkCurrent(ctx, rack, base, answers); err != nil {
+		replies := f.askIdentities(ctx, base, base.Peers)
+		if err := f.checkCurrent(ctx, rack, base, replies); err != nil {
 			return rackResult{}, err
 		}
-		config, err := f.stageNextConfig(ctx, rack, base, r.Body.RackNetworkConfig, within > 0, answers)
+		config, err := f.stageNextConfig(ctx, rack, base, r.Body.RackNetworkConfig, within > 0, replies)
 		if err != nil {
 			return rackResult{}, err
 		}
@@ -165,13 +159,13 @@ func (f *function) configure(ctx context.Context, r *spec.Request[wire.RackConfi
 }
 
 // stageNextConfig validates c and stores it in the bucket f.Networks under the next generation. If
-// c equals the config in force, it stores nothing and returns generation 0. Where c has a redacted
-// BGP authentication key, the same peer's key from the config in force is used.
-func (f *function) stageNextConfig(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, onTrial bool, answers []machine.SledReply) (stagedConfig, error) {
-	if err := base.Unconfigurable(); err != nil { // the rack's state allows no new config
+// c equals the current config, it stores nothing and returns generation 0. Where c has a redacted
+// BGP authentication key, the same peer's key from the current config is used.
+func (f *function) stageNextConfig(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, onTrial bool, replies []machine.SledReply) (stagedConfig, error) {
+	if err := base.Unconfigurable(); err != nil {
 		return stagedConfig{}, err
 	}
-	current, err := f.readConfigInForce(ctx, rack, base)
+	current, err := f.readCurrentConfig(ctx, rack, base)
 	if err != nil {
 		return stagedConfig{}, err
 	}
@@ -187,7 +181,7 @@ func (f *function) stageNextConfig(ctx context.Context, rack string, base *machi
 		return stagedConfig{}, invalidRequest(problems)
 	}
 	if onTrial {
-		if err := f.checkTrialPossible(ctx, rack, base, c, answers); err != nil {
+		if err := f.checkTrialPossible(ctx, rack, base, c, replies); err != nil {
 			return stagedConfig{}, err
 		}
 	}
@@ -202,7 +196,7 @@ const trialOverhead = 512
 // checkTrialPossible returns an error if a sled that replies is too old to support trials, or if
 // the request that starts the trial on a sled would be too large. That request carries both c and
 // the config to roll back to.
-func (f *function) checkTrialPossible(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, answers []machine.SledReply) error {
+func (f *function) checkTrialPossible(ctx context.Context, rack string, base *machine.Record, c *wire.RackNetworkConfig, replies []machine.SledReply) error {
 	rollback, err := f.readConfig(ctx, rack, base.Accepted)
 	if err != nil {
 		return err
@@ -214,7 +208,7 @@ func (f *function) checkTrialPossible(ctx context.Context, rack string, base *ma
 	if limit := min(payload.Max, f.Networks.MaxValue()) - trialOverhead; len(encoded) > limit {
 		return store.TooLarge("the trial config together with the rollback config", len(encoded), limit)
 	}
-	return machine.CheckTrialSupport(answers)
+	return machine.CheckTrialSupport(replies)
 }
 
 // confirm handles join.confirm, which makes the config on trial permanent.
@@ -226,6 +220,6 @@ func (f *function) confirm(ctx context.Context, r *spec.Request[wire.RackConfirm
 	reply, err := f.runChange(ctx, rack, r.Origin, func(*machine.Record) (rackResult, error) {
 		return f.applyChange(ctx, rack, r.Origin, func(doc *machine.Record, now time.Time) (bool, error) { return doc.Confirm(generation, now) })
 	})
-	reply.Generation = generation // a later trial may already be in force
+	reply.Generation = generation // a later trial may already have begun
 	return reply, err
 }

@@ -13,11 +13,10 @@ import (
 	"muster/wire"
 )
 
-// complete handles join.complete, the operator's last step in joining a rack to the cluster. It
-// seals the join, which means that join requests can no longer correct the rack's sleds (servers)
-// or network config. It then polls the rack's record until background work has finished the join,
-// or until ctx ends. The reply holds the generation (version number) of the network config that
-// every sled has written.
+// complete handles join.complete, the operator's last step in a join. It seals the join, which
+// means that join requests can no longer correct the rack's sleds or network config. It then polls
+// the rack's record until background work has finished the join, or until ctx ends. The reply holds
+// the generation of the network config that every sled has written.
 func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	rack := r.IDs[0]
 	reply := func(generation uint64) any {
@@ -33,17 +32,14 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 	} else if isRetry && first.Doc.Completed != nil { // use that record, because the rack may since have been reset
 		return reply(*first.Doc.Completed), nil
 	}
-	// Seal the join. The origin omits MemoKey, the key of the idempotency record, so that sealing
-	// stores no such record. The request has not succeeded yet, and a retry that arrives now must
-	// wait for the join too.
+	// Seal the join. The origin omits MemoKey, so that sealing stores no idempotency record. The
+	// request has not succeeded yet, and a retry that arrives now must wait for the join too.
 	var done bool
 	var generation uint64
 	var before *machine.Record
 	result, err := f.racks.Update(ctx, rack, store.Origin{RequestID: r.Origin.RequestID, Trace: r.Origin.Trace, Cause: r.Origin.Cause},
 		func(doc *machine.Record, revision uint64) (bool, error) {
 			before = doc.Clone()
-			// Every update goes through Dated, which runs the function and preserves the revision
-			// that decides between two racks that list the same sled.
 			return doc.Dated(revision, func() (changed bool, err error) {
 				changed, done, generation, err = machine.Complete(doc)
 				return changed, err
@@ -58,7 +54,7 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 	if done {
 		return reply(generation), f.recordCompletion(ctx, rack, r.Origin, generation)
 	}
-	f.ensureCompletion(rack, result.Doc) // lets this process finish the join in case the background worker does not
+	f.ensureCompletion(rack, result.Doc) // in case the driver does not finish the join
 	for attempt := 0; ; attempt++ {
 		if !ctxtime.Sleep(ctx, backoff.After(attempt, completePollInitial, completePollMax)) {
 			return nil, result.Doc.Unfinished() // a timeout error that names the blocking sled
@@ -75,7 +71,7 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 		if err != nil {
 			return nil, err
 		}
-		if done && doc.Doc.VisibleState() == machine.Completed { // Shown is the externally visible state
+		if done && doc.Doc.VisibleState() == machine.Completed {
 			return reply(generation), f.recordCompletion(ctx, rack, r.Origin, generation)
 		}
 	}

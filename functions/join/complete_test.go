@@ -14,9 +14,9 @@ import (
 	"muster/wire"
 )
 
-// A complete with a request id is done once: its retry, which comes when the rack was reset and started anew, gets the first
-// answer and leaves the new join open.
-func TestComplete_RetryTouchesNoNewStart(t *testing.T) {
+// A complete request with an ID is applied once. A retry that arrives after the rack was reset and
+// started again gets the first reply, and does not seal the new join.
+func TestComplete_RetryDoesNotSealANewJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &function{Deps: Deps{Racks: store.NewMemory(wire.BucketRacks)}, log: slog.New(slog.DiscardHandler)}
 		f.racks = store.New(f.Racks, machine.Codec, store.Config{})
@@ -30,7 +30,7 @@ func TestComplete_RetryTouchesNoNewStart(t *testing.T) {
 			}
 		}
 		driver := func() { // all sleds have the config
-			natstest.Eventually(t, 10*time.Second, "they are asked once more", func() bool {
+			natstest.Eventually(t, 10*time.Second, "the verification round to begin", func() bool {
 				r, err := f.racks.Update(t.Context(), "r1", store.Origin{}, func(r *machine.Record, _ uint64) (bool, error) {
 					if r.State != machine.ConfiguringNetwork {
 						return false, nil
@@ -64,7 +64,7 @@ func TestComplete_RetryTouchesNoNewStart(t *testing.T) {
 			t.Errorf("the retry completed generation %d, the first attempt 3", got)
 		}
 		if now, err := f.racks.View(t.Context(), "r1"); err != nil || now.Doc.State != machine.AwaitingCompletion {
-			t.Errorf("the new join is %+v, %v", now.Doc, err)
+			t.Errorf("the retry changed the new join: %+v, %v", now.Doc, err)
 		}
 		all.Go(driver)
 		defer all.Wait()

@@ -11,15 +11,15 @@ import (
 	"muster/runtime/store"
 )
 
-// This file is a fallback for clusters whose replicas (control plane processes) run mixed releases.
+// This file is a fallback for clusters whose replicas run mixed releases.
 //
-// An operator ends a rack's join to the cluster by calling complete. The rack is then "completing":
-// its stored state is still awaiting_completion while its sleds (servers) are verified one last
-// time. Normally a work queue delivers each revision of the rack's record to one replica, which
-// calls step: one round of requests to the sleds. An older replica, however, finds no work in that
-// state and acknowledges the revision, so the join would never finish. A replica that stores a
-// completing rack, or finds one after a restart, therefore also runs step itself once the record
-// has had the same revision for completionGrace. Concurrent steps on a rack are safe.
+// After a complete request, a rack is "completing": its stored state is still awaiting_completion
+// while its sleds are verified one last time. Normally a work queue delivers each revision of the
+// rack's record to one replica, which calls step: one round of requests to the sleds. An older
+// replica, however, finds no work in that state and acknowledges the revision, so the join would
+// never finish. A replica that stores a completing rack, or finds one after a restart, therefore
+// also runs step itself once the record has had the same revision for completionGrace. Concurrent
+// steps on a rack are safe.
 
 const (
 	completionQueue = 1024                   // capacity of function.completions
@@ -53,7 +53,6 @@ func (f *function) watchCompletions(ctx context.Context) {
 			}
 			drivers.Go(func() {
 				defer driven.Delete(rack)
-				// Try turns a panic into an error.
 				if err := store.Try(func() error { f.driveCompletion(ctx, rack); return nil }); err != nil {
 					f.log.Error("cannot complete the join", "rack", rack, "cause", err)
 				}

@@ -16,7 +16,7 @@ import (
 )
 
 // frozenRack returns a function without a work queue. Its rack r1 has sleds a, b and c, which have
-// committed and written their network config. Each sled in frozen answers only after that delay.
+// committed and written their network config. Each sled in frozen replies only after that delay.
 func frozenRack(t *testing.T, state machine.State, frozen map[string]time.Duration) *function {
 	t.Helper()
 	started := time.Now()

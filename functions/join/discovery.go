@@ -15,16 +15,14 @@ import (
 	"muster/wire"
 )
 
-// sledDiscovery compares the identities that sleds (servers) periodically announce in a KV bucket
-// with the stored records of their racks. It orders removed sleds to erase their rack state, and
-// records which hives (managed hosts) run on members. It runs in every replica (control plane
-// process), because the join worker stops processing a rack once the rack has joined, yet a removed
-// sled may reappear at any time.
+// sledDiscovery compares the identities that sleds periodically announce with the stored records of
+// their racks. It orders removed sleds to erase their rack state, and records which hives run on
+// members. It runs in every replica, because the join worker stops processing a rack once the rack
+// has joined, yet a removed sled may reappear at any time.
 //
 // A healthy rack causes no reads. Its record is read only when a sled's announcement changes, while
 // a membership change is being committed, or while a sled that is removed or behind the rack's
-// highest known epoch keeps announcing itself. The epoch increases with each membership change that
-// the members commit.
+// highest known epoch keeps announcing itself.
 type sledDiscovery struct {
 	f        *function
 	incoming chan wire.Revision
@@ -158,7 +156,6 @@ func (d *sledDiscovery) reconcile(ctx context.Context, now time.Time) (runAgain 
 		if rack.name != "" && (rack.dirty || len(d.announcing(rack.expunged)) > 0) {
 			runAgain = true
 			all.Go(func() error {
-				// Try converts a panic into an error.
 				return store.Try(func() error { return d.reconcileRack(ctx, id, rack, sledsByRack[id]) })
 			})
 		}
@@ -211,7 +208,7 @@ func (d *sledDiscovery) reconcileRack(ctx context.Context, id string, rack *trac
 		return nil
 	}
 	d.f.ensureCompletion(rack.name, base) // resume the final step of the join, if a restart interrupted it
-	if base.Clone().Hosts(sleds) {        // Hosts updates the record's hives, and reports whether they changed
+	if base.Clone().Hosts(sleds) {
 		if err := d.f.updateRecord(ctx, rack.name, func(doc *machine.Record) bool { return doc.Hosts(sleds) }); err != nil {
 			return err
 		}
@@ -230,29 +227,26 @@ func (d *sledDiscovery) reconcileRack(ctx context.Context, id string, rack *trac
 			candidates = append(candidates, s.Baseboard)
 		}
 	}
-	// Stray selects the candidates that are not members.
 	return d.f.dismiss(ctx, rack.name, base, slices.DeleteFunc(candidates, func(b wire.Baseboard) bool { return !base.Stray(b) }))
 }
 
 // dismiss orders the removed sleds to erase their state of the rack, and records which did. base is
-// the record on which that decision was based. Dismiss builds the requests, and Dismissed applies
-// the replies.
+// the record on which that decision was based.
 func (f *function) dismiss(ctx context.Context, rack string, base *machine.Record, removed []wire.Baseboard) error {
 	if len(removed) == 0 {
 		return nil
 	}
-	answers := f.sendAll(ctx, base.Dismiss(removed))
-	for _, a := range answers {
+	replies := f.sendAll(ctx, base.Dismiss(removed))
+	for _, a := range replies {
 		if a.Err == nil {
 			f.log.Info("a removed sled erased its rack state", "rack", rack, "sled", a.From)
 		}
 	}
-	return f.updateRecord(ctx, rack, func(doc *machine.Record) bool { return doc.Dismissed(base, answers) })
+	return f.updateRecord(ctx, rack, func(doc *machine.Record) bool { return doc.Dismissed(base, replies) })
 }
 
 // updateRecord applies a change that does not originate from an operator's request, hence the empty
-// Origin. change reports whether it modified the record. Dated preserves the revision at which the
-// rack last added a sled, which decides precedence if two racks claim the same sled.
+// Origin. change reports whether it modified the record.
 func (f *function) updateRecord(ctx context.Context, rack string, change func(*machine.Record) bool) error {
 	_, err := f.racks.Update(ctx, rack, store.Origin{}, func(doc *machine.Record, revision uint64) (bool, error) {
 		return doc.Dated(revision, func() (bool, error) { return change(doc), nil })

@@ -15,13 +15,11 @@ import (
 )
 
 // This file is the driver, which advances a rack through its setup by exchanging requests with its
-// sleds (servers). One sled, the coordinator, gives each sled a share of the rack's secret. The
-// sleds then commit to using those shares, start their agents (workloads) and apply the network
-// config.
+// sleds.
 //
-// A work queue delivers each revision of a rack's record to one replica (Muster process), which
-// calls step until the record changes or no work remains. Package machine decides which requests to
-// send (each is an Ask) and how the replies (each an Answer) change the record.
+// A work queue delivers each revision of a rack's record to one replica, which calls step until the
+// record changes or no work remains. Package machine decides which requests to send and how the
+// replies change the record.
 
 // sledTimeout limits the wait for a sled's reply.
 const sledTimeout = 1500 * time.Millisecond
@@ -55,17 +53,17 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 	if base.Revision < a.Revision && a.Age < readLagLimit {
 		return spec.Progress{Wait: backoff.After(a.N, readLagInitial, readLagMax)}
 	}
-	asks := machine.Plan(base.Doc, a.Age)
-	// Label the hives (managed hosts) that run on the sleds with their rack's name. Do so only when
-	// there is no request to send, so that labeling never delays the rack's setup.
-	if len(asks) == 0 && base.Revision <= a.Revision {
+	requests := machine.Plan(base.Doc, a.Age)
+	// Label the hives that run on the sleds with their rack's name. Do so only when there is no
+	// request to send, so that labeling never delays the rack's setup.
+	if len(requests) == 0 && base.Revision <= a.Revision {
 		if err := f.syncLabels(ctx, rack, base.Doc); err != nil {
 			return retryLater(err)
 		}
 	}
 	// Finish if there is nothing to send or the record has a newer revision. The work queue
 	// delivers that revision separately, with its own a.Age.
-	if len(asks) == 0 || base.Revision > a.Revision {
+	if len(requests) == 0 || base.Revision > a.Revision {
 		return spec.Progress{}
 	}
 	// A sled that the record does not list can show that a new epoch would lose a secret.
@@ -78,18 +76,18 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 	}
 	sentAt := f.Now()
 	roundCtx := ctx
-	if limit := base.Doc.RoundTimeout(asks, a.Age); limit > 0 { // a timeout for this round; 0 for the default
+	if limit := base.Doc.RoundTimeout(requests, a.Age); limit > 0 { // a timeout for this round; 0 for the default
 		var cancel context.CancelFunc
 		roundCtx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	answers, err := f.sendRound(roundCtx, rack, asks)
+	replies, err := f.sendRound(roundCtx, rack, requests)
 	if err != nil {
 		retryLater(err) // only log, and continue so that the record shows the error too
 	}
-	// Note in the answers which sleds other racks also claim, so that no two racks take the same
+	// Note in the replies which sleds other racks also claim, so that no two racks take the same
 	// sled.
-	if err := f.markOtherRacks(ctx, rack, base.Doc, base.Revision, answers); err != nil {
+	if err := f.markOtherRacks(ctx, rack, base.Doc, base.Revision, replies); err != nil {
 		return retryLater(err)
 	}
 	var ids []string // sled IDs, assigned if this round finishes the commit
@@ -111,10 +109,7 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		if revision != base.Revision { // the record changed during this round
 			age = 0
 		}
-		// Absorb applies the answers to doc and reports whether doc changed. Of two racks that
-		// claim the same sled, the one that claimed it at the earlier revision wins. Dated keeps
-		// this write from changing that revision.
-		return doc.Dated(revision, func() (bool, error) { return machine.ApplyReplies(base.Doc, doc, answers, now, ids, age), nil })
+		return doc.Dated(revision, func() (bool, error) { return machine.ApplyReplies(base.Doc, doc, replies, now, ids, age), nil })
 	})
 	switch {
 	case err != nil:
@@ -125,53 +120,51 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		// calls step if the work queue delivers the new revision to an older replica, which would
 		// ignore it.
 		f.ensureCompletion(rack, r.Doc)
-		return spec.Progress{Changed: true, Did: string(base.Doc.State)} // Did names the trace span
+		return spec.Progress{Changed: true, Did: string(base.Doc.State)}
 	}
-	// Pace is the delay until the next round. AtMost caps it at the deadline of a network trial, a
-	// config that the sleds roll back unless an operator confirms it in time.
-	return spec.Progress{Wait: r.Doc.AtMost(machine.Pace(r.Doc, answers, a.N, age), now)}
+	return spec.Progress{Wait: r.Doc.AtMost(machine.Pace(r.Doc, replies, a.N, age), now)}
 }
 
 // sendRound is like sendAll, but first loads the network configs, which requests from package
-// machine name only by generation (version number). asks must not be empty. If a config cannot be
-// loaded, sendRound sends nothing and returns the error, which it also sets in every Answer.
-func (f *function) sendRound(ctx context.Context, rack string, asks []machine.SledRequest) ([]machine.SledReply, error) {
-	network, err := f.loadConfigs(ctx, rack, asks[0].Body)
+// machine name only by generation. requests must not be empty. If a config cannot be loaded, sendRound
+// sends nothing and returns the error, which it also sets in every reply.
+func (f *function) sendRound(ctx context.Context, rack string, requests []machine.SledRequest) ([]machine.SledReply, error) {
+	network, err := f.loadConfigs(ctx, rack, requests[0].Body)
 	if err != nil {
-		answers := make([]machine.SledReply, len(asks))
-		for i, a := range asks {
-			answers[i] = machine.SledReply{From: a.To, Op: a.Op, Err: wire.AsError(err)}
+		replies := make([]machine.SledReply, len(requests))
+		for i, a := range requests {
+			replies[i] = machine.SledReply{From: a.To, Op: a.Op, Err: wire.AsError(err)}
 		}
-		return answers, err
+		return replies, err
 	}
-	for i, a := range asks {
+	for i, a := range requests {
 		if a.Op == wire.SledNetwork {
-			asks[i].Body = network
+			requests[i].Body = network
 		}
 	}
-	return f.sendAll(ctx, asks), nil
+	return f.sendAll(ctx, requests), nil
 }
 
-// sendAll sends the requests concurrently and returns one Answer for each, even if the sled did not
-// reply.
-func (f *function) sendAll(ctx context.Context, asks []machine.SledRequest) []machine.SledReply {
+// sendAll sends the requests concurrently and returns one SledReply for each, even if the sled did
+// not reply.
+func (f *function) sendAll(ctx context.Context, requests []machine.SledRequest) []machine.SledReply {
 	ctx, cancel := context.WithTimeout(ctx, sledTimeout)
 	defer cancel()
-	answers := make([]machine.SledReply, len(asks))
+	replies := make([]machine.SledReply, len(requests))
 	var wg sync.WaitGroup
-	for i, a := range asks {
+	for i, a := range requests {
 		wg.Go(func() {
 			select {
 			case f.requestSlots <- struct{}{}:
 				defer func() { <-f.requestSlots }()
-				answers[i] = f.sendOne(ctx, a)
+				replies[i] = f.sendOne(ctx, a)
 			case <-ctx.Done():
-				answers[i] = machine.Silent(a)
+				replies[i] = machine.Silent(a)
 			}
 		})
 	}
 	wg.Wait()
-	return answers
+	return replies
 }
 
 // loadConfigs returns the body of a network request with its configs read from storage. Other
@@ -183,7 +176,7 @@ func (f *function) loadConfigs(ctx context.Context, rack string, body any) (_ an
 		return n, err
 	case machine.OnTrial:
 		if n.Config, err = f.readConfig(ctx, rack, n.Generation); err == nil {
-			n.Back.Config, err = f.readConfig(ctx, rack, n.Back.Generation) // Back: the config to roll back to
+			n.Back.Config, err = f.readConfig(ctx, rack, n.Back.Generation)
 		}
 		return n, err
 	}
@@ -196,7 +189,7 @@ func (f *function) sendOne(ctx context.Context, a machine.SledRequest) machine.S
 	out := machine.SledReply{From: a.To, Op: a.Op}
 	// A config on trial rolls back at a deadline in the sled's own clock, so read that clock first.
 	if t, ok := a.Body.(machine.OnTrial); ok {
-		// The body SledAsker makes the sled include its clock in the identity.
+		// The SledAsker body makes the sled include its clock in the identity.
 		clockReply := f.sendOne(ctx, machine.SledRequest{To: a.To, Op: wire.SledIdentity, Body: wire.SledAsker{}})
 		if out.Err, out.Silent = clockReply.Err, clockReply.Silent; out.Err == nil {
 			a.Body, out.Err = t.For(clockReply.Identity, f.Now())
@@ -253,12 +246,12 @@ func (f *function) sendOne(ctx context.Context, a machine.SledRequest) machine.S
 // sledOps declares the sled ops that the driver calls; its NATS permissions derive from this list.
 // The prepare and share ops are absent because sleds call those on each other.
 func sledOps() []spec.Ask {
-	var asks []spec.Ask
+	var requests []spec.Ask
 	for _, op := range []string{
 		wire.SledIdentity, wire.SledReconfigure, wire.SledCoordinatorStatus, wire.SledCommit, wire.SledStart, wire.SledNetwork,
 		wire.SledReset,
 	} {
-		asks = append(asks, spec.Ask{Function: wire.Sled, Subject: wire.SledSubjects(op)})
+		requests = append(requests, spec.Ask{Function: wire.Sled, Subject: wire.SledSubjects(op)})
 	}
-	return asks
+	return requests
 }

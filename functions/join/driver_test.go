@@ -13,8 +13,8 @@ import (
 	"muster/wire"
 )
 
-// A coordinator that hangs, and is not gone, takes its time to be found silent: each question to it lasts as long as one
-// may. Another takes over within 10 s all the same, and not before 5 s, whenever it is looked at.
+// Each request to a hung coordinator takes the full timeout. The coordinator must still be replaced
+// after 5 to 10 s, however often step is called.
 func TestStep_HangingCoordinatorIsReplacedInTime(t *testing.T) {
 	for woken := time.Duration(0); woken <= time.Second; woken += time.Second / 20 {
 		hangingCoordinator(t, woken)
@@ -66,7 +66,7 @@ func hangingCoordinator(t *testing.T, wakeInterval time.Duration) {
 		}
 	}
 	if d := now.Sub(silent); took != second || d < 5*time.Second || d > 9*time.Second {
-		t.Errorf("looked at each %v, %v took over after %v", wakeInterval, took, d)
+		t.Errorf("with a step every %v, %v took over after %v", wakeInterval, took, d)
 	}
 }
 
@@ -80,21 +80,21 @@ func revision(t *testing.T, f *function) uint64 {
 	return r.Revision
 }
 
-// What is handed out comes from any server that has it, what is read from the leader, which may store it a moment later.
-func TestStep_ARecordThatTheLeaderHasNotYetIsNotFinished(t *testing.T) {
+// A follower can deliver a revision before the leader, which serves reads, has stored it.
+func TestStep_RetriesARevisionThatTheLeaderLacks(t *testing.T) {
 	f := &function{log: slog.New(slog.DiscardHandler)}
 	f.racks = store.New(store.Log(store.NewMemory(wire.BucketRacks)), machine.Codec, store.Config{})
 	if p := f.step(t.Context(), "r1", spec.Attempt{Revision: 1}); p.Wait == 0 || p.Wait > machine.Retry(0) {
-		t.Errorf("it comes to %+v", p)
+		t.Errorf("step returned %+v, want a retry", p)
 	}
 	if p := f.step(t.Context(), "r1", spec.Attempt{Revision: 1, N: 9, Age: readLagLimit}); p != (spec.Progress{}) {
-		t.Errorf("of a record that is gone it comes to %+v", p)
+		t.Errorf("for a deleted record, step returned %+v", p)
 	}
 }
 
-// A replica that has had a record in hand for long must not take a newer one's coordinator for silent that long: neither when
-// it looks again, nor when the record is written while it waits for an answer.
-func TestStep_AnItemsAgeIsOfItsRevision(t *testing.T) {
+// The age of an old revision must not count towards the coordinator timeout of a newer one, whether
+// the record changed between two steps or during a round.
+func TestStep_AgeAppliesOnlyToItsRevision(t *testing.T) {
 	begun := recordIn(t, machine.Preparing)
 	racks := store.NewMemory(wire.BucketRacks)
 	asked := 0
@@ -108,10 +108,10 @@ func TestStep_AnItemsAgeIsOfItsRevision(t *testing.T) {
 		return r.Revision
 	}
 	f.Ask = func(_ context.Context, _ wire.Baseboard, op string, _, _ any) error {
-		if op == wire.SledIdentity { // of the member that is missing
+		if op == wire.SledIdentity { // the probe of the missing member
 			return spec.ErrSilent
 		}
-		if asked++; asked == 1 { // the other replica has had no answer either
+		if asked++; asked == 1 { // another replica got no reply either
 			write(func(r *machine.Record) { r.SilentSince = new(time.Unix(1, 0)) })
 		}
 		return spec.ErrSilent
@@ -119,15 +119,15 @@ func TestStep_AnItemsAgeIsOfItsRevision(t *testing.T) {
 	old := spec.Attempt{Revision: write(func(r *machine.Record) { *r = *begun.Clone() }), N: 9, Age: time.Hour}
 	f.step(t.Context(), "r1", old)
 	if p := f.step(t.Context(), "r1", old); p != (spec.Progress{}) || asked != 1 {
-		t.Errorf("the old item comes to %+v after %d questions; the newer one is an item of its own", p, asked)
+		t.Errorf("step returned %+v for the old revision after %d requests; the newer revision is a separate work item", p, asked)
 	}
 	if r, err := f.racks.View(t.Context(), "r1"); err != nil || r.Doc.State != machine.Preparing {
 		t.Errorf("the coordinator was replaced: %v, %v", r.Doc.State, err)
 	}
 }
 
-// A replica that stands still while it asks has heard nobody, and takes no coordinator for silent by that.
-func TestStep_AStandstillIsNoSilence(t *testing.T) {
+// A stall of the replica during a round does not count towards the coordinator timeout.
+func TestStep_ReplicaStallDoesNotTimeOutTheCoordinator(t *testing.T) {
 	begun := recordIn(t, machine.Preparing)
 	now := time.Unix(1, 0)
 	f := &function{Deps: Deps{Racks: store.NewMemory(wire.BucketRacks), Now: func() time.Time { return now }}, log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, maxSledRequests)}
@@ -149,8 +149,9 @@ func TestStep_AStandstillIsNoSilence(t *testing.T) {
 	}
 }
 
-// When every sled refuses to coordinate the record says why, and is written now and then, not as fast as they answer.
-func TestStep_RefusalsAreWrittenNowAndThen(t *testing.T) {
+// If every sled rejects the coordinator role, the record holds the errors, and its writes are rate
+// limited.
+func TestStep_RateLimitsWritesOfRejections(t *testing.T) {
 	begun := recordIn(t, machine.Requested)
 	racks, now := store.NewMemory(wire.BucketRacks), time.Unix(1, 0)
 	f := &function{Deps: Deps{Racks: racks, Now: func() time.Time { return now }}, log: slog.New(slog.DiscardHandler), requestSlots: make(chan struct{}, maxSledRequests)}
@@ -179,12 +180,12 @@ func TestStep_RefusalsAreWrittenNowAndThen(t *testing.T) {
 	}
 	r, err := f.racks.View(t.Context(), "r1")
 	if err != nil || len(machine.Describe("r1", r.Doc).Problems) < 2 {
-		t.Errorf("the record does not say why: %v, %s", err, machine.Codec.Encode(r.Doc))
+		t.Errorf("the record lacks the sleds' error: %v, %s", err, machine.Codec.Encode(r.Doc))
 	}
 }
 
-// A network config that is gone cannot be sent to anybody: the rack stands still, and says so.
-func TestStep_ANetworkConfigThatIsGoneIsAProblem(t *testing.T) {
+// A missing network config blocks the rack, and the status names the config.
+func TestStep_ReportsAMissingNetworkConfig(t *testing.T) {
 	begun := recordIn(t, machine.ConfiguringNetwork)
 	racks := store.NewMemory(wire.BucketRacks)
 	f := &function{
@@ -201,12 +202,12 @@ func TestStep_ANetworkConfigThatIsGoneIsAProblem(t *testing.T) {
 	p := f.step(t.Context(), "r1", spec.Attempt{Revision: revision(t, f), N: 1, Age: time.Second})
 	r, err := f.racks.View(t.Context(), "r1")
 	if err != nil || !p.Changed {
-		t.Fatalf("it comes to %+v, %v", p, err)
+		t.Fatalf("step returned %+v, %v", p, err)
 	}
 	if st := machine.Describe("r1", r.Doc); len(st.Problems) != 3 || !strings.Contains(st.Problems[0].Problem, "nats kv get muster_networks r1.1") {
-		t.Errorf("it does not say why it stands still: %+v", st)
+		t.Errorf("the status does not name the missing config: %+v", st)
 	}
 	if p := f.step(t.Context(), "r1", spec.Attempt{Revision: revision(t, f), N: 1, Age: time.Hour}); p.Changed || p.Wait == 0 {
-		t.Errorf("said once, it comes to %+v", p)
+		t.Errorf("after the problem was stored, step returned %+v", p)
 	}
 }

@@ -1,15 +1,12 @@
-// Package join implements the ops (NATS requests) that bring a rack of sleds (servers) into a
-// cluster. The sleds form a trust quorum, in which each holds a share of a rack secret. They then
-// start their agents (one workload per sled) and save the rack's network config, and an operator's
-// "complete" request ends the join. A joined rack accepts one change at a time to its members or
-// its network config.
+// Package join implements the ops that bring a rack into a cluster. The sleds form a trust quorum,
+// start their agents and save the rack's network config, and an operator's complete request ends
+// the join. A joined rack accepts one change at a time to its members or its network config.
 //
 // Each rack has one record in a key-value bucket. Operator requests only update that record
 // (start.go, complete.go, change.go). The driver (driver.go) receives each revision as a work item,
 // sends the sleds the requests that the record's state calls for, and saves the results in the
-// record. One sled, the coordinator, generates the secret and distributes the shares; the control
-// plane never sees the secret. Each distribution is an epoch, which the sleds commit once all have
-// stored their share. Each version of the network config is a generation.
+// record. The coordinator generates the rack secret and distributes the shares; the control plane
+// never sees the secret. The sleds commit an epoch once all have stored their share.
 //
 // Start reading at [New]. Package machine holds the state machine, package rackconfig validates
 // requests, and package rackfile converts TOML files to requests.
@@ -53,9 +50,8 @@ import (
 // Version is the version of the join function's NATS micro service.
 const Version = "1.0.0"
 
-// Deps holds the dependencies of the join function, a NATS micro service. A store.Log is a handle
-// to a key-value bucket. With the zero Deps, New returns a function that describes its ops but
-// cannot serve them.
+// Deps holds the dependencies of the join function. With the zero Deps, New returns a function that
+// describes its ops but cannot serve them.
 type Deps struct {
 	Racks    store.Log // bucket [spec.Racks]: one record per rack
 	Networks store.Log // bucket [spec.Networks]: network configs
@@ -63,16 +59,15 @@ type Deps struct {
 	// Ask sends a request to a sled and decodes the reply. It fails with a [*wire.Error], or with
 	// [spec.ErrSilent] if no reply arrives.
 	Ask func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error
-	// Label calls the declare.label op for a hive (managed host) that runs on a sled. If it is nil,
-	// no hives are labeled.
+	// Label calls the declare.label op for a hive that runs on a sled. If it is nil, no hives are
+	// labeled.
 	Label func(ctx context.Context, hive string, body wire.Label, reply *wire.Labelled) error
 	NewID func() string // generates a UUID
 	Now   func() time.Time
 	Log   *slog.Logger // nil disables logging
 }
 
-// function is the state that the handlers and the driver share within one replica (`muster serve`
-// process).
+// function is the state that the handlers and the driver share within one replica.
 type function struct {
 	Deps
 	log          *slog.Logger
@@ -114,26 +109,19 @@ func New(deps Deps) spec.Function {
 	readCodes := []wire.Code{wire.CorruptRecord}
 	return spec.Function{
 		Name: wire.Join, Version: Version, Description: "brings racks of sleds into a cluster",
-		// The flags determine NATS permissions. Views means reads through a cache, and Log means
-		// writes that go directly to the bucket and not through a store.Store.
 		Buckets: []spec.Use{
 			{Bucket: spec.Racks, Writes: true, Views: true}, {Bucket: spec.Networks, Writes: true, Log: true}, {Bucket: spec.Sleds},
 		},
-		// Asks lists the requests that the function sends. Added, here and in the ops, marks a
-		// permission that the NATS users of older releases lack.
 		Asks: append(sledOps(), spec.Ask{Function: wire.Sled, Subject: wire.SledSubjects(wire.SledRackState), Added: true},
 			spec.Ask{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "label", "*"), Added: true}),
-		Glance: statusSection, // the function's section of `muster status`
+		Glance: statusSection,
 		Gauges: []spec.Gauge{f.racksByState()},
 		Workers: []spec.Worker{{
-			// Step runs for each revision of a rack. Each sled announcement in the Wake bucket
-			// makes the waiting racks run Step again at once, and is also passed to Heard.
+			// Each sled announcement makes the waiting racks run Step again at once.
 			Bucket: spec.Racks, Durable: wire.DurableJoin, Wake: spec.Sleds, Step: f.step, Heard: discovery.enqueue,
 		}},
 		Tasks: []func(context.Context){discovery.run, f.watchCompletions},
 		Ops: []spec.Op{
-			// IDs names the parameters in an op's subject, Changes marks an op that writes, and
-			// Codes lists its error codes. Command customizes its CLI command.
 			spec.NewOp[wire.JoinRequest, wire.JoinStarted](spec.Op{
 				Name: "start", IDs: rack, Changes: true, Codes: append(joinCodes, wire.MembershipChangeNoLongerAllowed),
 				Description: "starts a join, or corrects a join in progress",

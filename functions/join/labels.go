@@ -11,13 +11,11 @@ import (
 	"muster/wire"
 )
 
-// syncLabels sets or removes the labels "rack", "part" and "serial" of the hives (managed hosts)
-// that run on the rack's sleds (servers). base is a snapshot of the rack's stored record, which
-// lists the hives whose labels must change. syncLabels then notes in the stored record which hives
-// it has updated. The labels are stored by declare, the Muster service that holds the hives'
-// desired state.
+// syncLabels sets or removes the labels "rack", "part" and "serial" of the hives that run on the
+// rack's sleds. base is a snapshot of the rack's stored record, which lists the hives whose labels
+// must change. syncLabels then notes in the stored record which hives it has updated.
 func (f *function) syncLabels(ctx context.Context, rack string, base *machine.Record) error {
-	pending := base.Unlabelled() // hives to label, or to unlabel if Gone is set
+	pending := base.Unlabelled()
 	if len(pending) == 0 {
 		return nil
 	}
@@ -35,14 +33,13 @@ func (f *function) syncLabels(ctx context.Context, rack string, base *machine.Re
 			break
 		}
 	}
-	// doc.Labelled marks the entries as done. If RackID differs, the rack was reset after base was
-	// read, and the record is left unchanged.
+	// If RackID differs, the rack was reset after base was read, and the record is left unchanged.
 	if err := f.updateRecord(ctx, rack, func(doc *machine.Record) bool { return doc.RackID == base.RackID && doc.Labelled(done) }); err != nil {
 		return err
 	}
 	current, err := f.racks.View(ctx, rack)
-	// A concurrent reset, which deletes the rack, may have finished removing labels before the loop
-	// above set them. Remove them again in that case.
+	// A concurrent reset may have finished removing labels before the loop above set them. Remove
+	// them again in that case.
 	if err == nil && (current.Doc.Resetting || !current.Doc.Exists()) {
 		err = f.removeLabels(ctx, rack, done)
 	}
@@ -69,7 +66,7 @@ func (f *function) removeLabels(ctx context.Context, rack string, hives []machin
 // none if any label's current value differs from the one that it would set, because the hive has
 // then moved to another sled, or its sled to another rack.
 func (f *function) updateHiveLabels(ctx context.Context, rack string, h machine.Hive) error {
-	if f.Label == nil { // Label sends a request to declare; nil disables labeling
+	if f.Label == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, sledTimeout)

@@ -18,9 +18,7 @@ import (
 // maxLineBytes is an upper bound on the encoded size of one list entry.
 const maxLineBytes = 420
 
-// listRacks handles the request join.racks, which returns one page of the list of racks. A "line"
-// is one entry of a list. f.Racks is the KV bucket with one record per rack, and f.racks is the
-// store that reads and decodes those records.
+// listRacks handles join.racks, which returns one page of the list of racks.
 func (f *function) listRacks(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
 	lines, next, err := readPage(ctx, f.Racks, 1, r.Body, func(ctx context.Context, rack string) (wire.RackLine, error) {
 		doc, err := f.racks.View(ctx, rack)
@@ -30,7 +28,7 @@ func (f *function) listRacks(ctx context.Context, r *spec.Request[wire.Page]) (a
 		if err != nil || !doc.Doc.Exists() {
 			return wire.RackLine{}, err
 		}
-		o := machine.Operation(doc.Doc) // the ID and coarse status of the operation that adds the rack to the cluster
+		o := machine.Operation(doc.Doc)
 		return wire.RackLine{Rack: rack, Status: o.Status, ID: o.ID}, nil
 	})
 	if err != nil {
@@ -43,8 +41,8 @@ func (f *function) listRacks(ctx context.Context, r *spec.Request[wire.Page]) (a
 	return racks, err
 }
 
-// listSleds handles join.sleds, which returns one page of the list of sleds (servers). The list is
-// built from the identities that sleds periodically write to a bucket, keyed by "<part>.<serial>".
+// listSleds handles join.sleds, which returns one page of the list of sleds. The list is built from
+// the identities that sleds periodically write to a bucket, keyed by "<part>.<serial>".
 func (f *function) listSleds(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
 	lines, next, err := readPage(ctx, f.Sleds, 2, r.Body, func(ctx context.Context, key string) (wire.SledLine, error) {
 		rev, err := store.Read(ctx, f.Sleds, key)

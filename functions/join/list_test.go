@@ -18,7 +18,7 @@ type fixedKeysLog struct {
 
 func (l fixedKeysLog) Keys(context.Context) ([]string, error) { return l.keys, nil }
 
-// One announcement that cannot be read, or is another sled's, does not hide the others.
+// An announcement that is unreadable, or names another sled, does not hide the others.
 func TestSleds_UnreadableAnnouncement(t *testing.T) {
 	f := &function{Deps: Deps{Sleds: fixedKeysLog{store.NewMemory(wire.BucketSleds), []string{"p.broken", "p.free", "p.other"}}}}
 	for key, value := range map[string]string{

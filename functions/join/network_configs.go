@@ -14,11 +14,11 @@ import (
 	"muster/wire"
 )
 
-// This file stores the network configs of racks (groups of servers). The configs contain secrets,
-// so they have their own bucket, f.Networks. The rest of a rack's state is in its record, every
-// revision of which is published as an event. A config is stored under <rack>.<generation> before
-// the record refers to that generation (version number), and is never modified. Generations may
-// have gaps. A reset of a rack deletes its configs and then its record.
+// This file stores the network configs of racks. The configs contain secrets, so they have their
+// own bucket, f.Networks. The rest of a rack's state is in its record, every revision of which is
+// published as an event. A config is stored under <rack>.<generation> before the record refers to
+// that generation, and is never modified. Generations may have gaps. A reset of a rack deletes its
+// configs and then its record.
 
 func networkKey(rack string, generation uint64) string {
 	return rack + "." + strconv.FormatUint(generation, 10)
@@ -59,8 +59,7 @@ func (f *function) storeConfig(ctx context.Context, rack string, from uint64, c 
 // ensureConfigStored verifies that the config of a newly created rack is still stored, and stores
 // it again if not. After this request stored the config and before it created the record, other
 // requests may have created and reset the rack, which deletes all of the rack's configs. id is the
-// ID of this request's join, the operation that adds the rack to the cluster; nothing is restored
-// if that join has been or is being reset.
+// ID of this request's join; nothing is restored if that join has been or is being reset.
 func (f *function) ensureConfigStored(ctx context.Context, rack, id string, staged stagedConfig) error {
 	key := networkKey(rack, staged.generation)
 	for {
@@ -86,10 +85,10 @@ func (f *function) ensureConfigStored(ctx context.Context, rack, id string, stag
 // errNoConfig is the cause of the CorruptRecord error for a config that is missing.
 var errNoConfig = errors.New("the accepted network config is missing")
 
-// readConfigInForce reads the config that the rack's servers should have according to base, a
-// snapshot of the rack's record. If the config is missing because of a reset, it returns
-// machine.ErrMoved, which tells the caller to reread the record and retry.
-func (f *function) readConfigInForce(ctx context.Context, rack string, base *machine.Record) (*wire.RackNetworkConfig, error) {
+// readCurrentConfig reads the config that the sleds should have according to base, a snapshot of
+// the rack's record. If the config is missing because of a reset, it returns machine.ErrMoved,
+// which tells the caller to reread the record and retry.
+func (f *function) readCurrentConfig(ctx context.Context, rack string, base *machine.Record) (*wire.RackNetworkConfig, error) {
 	c, err := f.readConfig(ctx, rack, base.CurrentGeneration())
 	if !errors.Is(err, errNoConfig) {
 		return c, err

@@ -15,9 +15,9 @@ import (
 	"muster/wire"
 )
 
-// What an operator wrote of a network is what sleds get and what network shows: a default that is spelled out and a list
-// that is empty are not left out, addresses are not respelled. Only keys are redacted.
-func TestNetwork_IsWhatTheOperatorWrote(t *testing.T) {
+// The sleds and join.network get the config exactly as the operator wrote it, with explicit
+// defaults, empty lists and the spelling of addresses. Only keys are redacted.
+func TestNetwork_PreservesTheConfigAsWritten(t *testing.T) {
 	const wrote = `{"rack_subnet":"FD00:1122:3344:0200::/56","infra_ip_first":"192.0.2.10","infra_ip_last":"192.0.2.20","ports":[{
 		"port":"qsfp0","switch":"switch0","addresses":[],"routes":[],"uplink_port_speed":"speed100_g","autoneg":false,
 		"allow_ddm_traffic":false,"lldp":{"status":"enabled","management_addrs":[],"system_name":""},"tx_eq":{},"bgp_peers":[{
@@ -65,8 +65,9 @@ func asAny(t *testing.T, text string) (v any) {
 	return v
 }
 
-// A config may hold secrets. When the time for its request was up before the record could take it, it does not stay behind.
-func TestTook_LateRequestLeavesNoConfig(t *testing.T) {
+// A config may hold secrets, so it is deleted if its request times out before the record accepts
+// it.
+func TestSettleConfig_DeletesTheConfigOfAnExpiredRequest(t *testing.T) {
 	f := &function{Deps: Deps{Networks: store.NewMemory(wire.BucketNetworks)}}
 	k, err := f.storeConfig(t.Context(), "r1", 1, &wire.RackNetworkConfig{})
 	if err != nil {

@@ -12,9 +12,8 @@ import (
 	"muster/wire"
 )
 
-// logChange logs the main fields that differ between two versions of the record that tracks a rack
-// of sleds (servers) as it joins the cluster and changes afterwards. It logs nothing if none
-// differ, and uses warning level if the rack has an error message.
+// logChange logs the main fields that differ between two versions of a rack's record. It logs
+// nothing if none differ, and uses warning level if the rack has an error message.
 func (f *function) logChange(rack string, before, after *machine.Record) {
 	var attrs []any
 	addIfChanged := func(name string, from, to any) {
@@ -22,13 +21,11 @@ func (f *function) logChange(rack string, before, after *machine.Record) {
 			attrs = append(attrs, name, to, "old_"+name, from)
 		}
 	}
-	// Shown is the state that users see. It is "" if the rack has no record.
 	addIfChanged("state", cmp.Or(before.VisibleState(), machine.Uninitialized), cmp.Or(after.VisibleState(), machine.Uninitialized))
-	addIfChanged("epoch", before.Epoch, after.Epoch)                                  // version of the rack's membership
-	addIfChanged("generation", before.CurrentGeneration(), after.CurrentGeneration()) // version of the network config in effect
-	addIfChanged("change", before.ChangeInProgress(), after.ChangeInProgress())       // "kind:state" of a membership or network change
-	addIfChanged("written_generation", before.Written, after.Written)                 // last generation that every sled has stored
-	// the operator has asked to complete the join, so it can no longer be amended
+	addIfChanged("epoch", before.Epoch, after.Epoch)
+	addIfChanged("generation", before.CurrentGeneration(), after.CurrentGeneration())
+	addIfChanged("change", before.ChangeInProgress(), after.ChangeInProgress())
+	addIfChanged("written_generation", before.Written, after.Written)
 	addIfChanged("sealed", before.Sealed, after.Sealed)
 	addIfChanged("resetting", before.Resetting, after.Resetting)
 	// Log the outcome of a membership or network change that has just ended.

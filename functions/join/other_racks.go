@@ -10,24 +10,24 @@ import (
 	"muster/wire"
 )
 
-// markOtherRacks annotates each reply from a sled (server), in place, with the other racks that
-// claim the sled, so that two racks never take the same sled. r is the record of the named rack,
-// stored at revision. The other records are read only if r.Contested reports that they are needed:
-// the rack is about to make its sleds members, or a sled reports that it belongs to another rack.
-func (f *function) markOtherRacks(ctx context.Context, rack string, r *machine.Record, revision uint64, answers []machine.SledReply) error {
-	if !r.Contested(answers) {
+// markOtherRacks annotates each reply from a sled, in place, with the other racks that claim the
+// sled, so that two racks never take the same sled. r is the record of the named rack, stored at
+// revision. The other records are read only if r.Contested reports that they are needed: the rack
+// is about to make its sleds members, or a sled reports that it belongs to another rack.
+func (f *function) markOtherRacks(ctx context.Context, rack string, r *machine.Record, revision uint64, replies []machine.SledReply) error {
+	if !r.Contested(replies) {
 		return nil
 	}
 	all, err := f.readRacks(ctx, rack)
 	if err != nil {
 		return err
 	}
-	machine.Recognize(machine.Rival{Name: rack, Record: r, Revision: revision}, all, answers)
+	machine.Recognize(machine.Rival{Name: rack, Record: r, Revision: revision}, all, replies)
 	return nil
 }
 
-// readRacks returns the name, record and revision (a Rival) of all racks other than except, which
-// may be "". It skips records that cannot be decoded.
+// readRacks returns all racks other than except, which may be "". It skips records that cannot be
+// decoded.
 func (f *function) readRacks(ctx context.Context, except string) ([]machine.Rival, error) {
 	keys, err := f.racks.Keys(ctx)
 	if err != nil {

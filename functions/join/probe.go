@@ -11,7 +11,7 @@ import (
 	"muster/wire"
 )
 
-// This file asks the sleds what they have, which after a restore may be more than the records say.
+// This file queries the sleds for their state, which after a restore may be ahead of the records.
 
 // announced is an immutable snapshot of the sleds' recent announcements. It only selects the sleds
 // to ask, because it may lag behind them.
@@ -46,17 +46,17 @@ func (f *function) askIdentities(ctx context.Context, r *machine.Record, sleds [
 	return f.sendAll(ctx, machine.Each(distinct(sleds, f.announcedAhead(r)), wire.SledIdentity, wire.SledAsker{}))
 }
 
-// checkCurrent returns a RecordBehind error if the answers, which were requested for base, are ahead
+// checkCurrent returns a RecordBehind error if the replies, which were requested for base, are ahead
 // of the record. It returns machine.ErrMoved if they are only ahead of base.
-func (f *function) checkCurrent(ctx context.Context, rack string, base *machine.Record, answers []machine.SledReply) error {
-	if base.Behind(answers) == nil {
+func (f *function) checkCurrent(ctx context.Context, rack string, base *machine.Record, replies []machine.SledReply) error {
+	if base.Behind(replies) == nil {
 		return nil
 	}
 	current, err := f.racks.View(ctx, rack)
 	if err != nil {
 		return err
 	}
-	return cmp.Or(current.Doc.Behind(answers), machine.ErrMoved)
+	return cmp.Or(current.Doc.Behind(replies), machine.ErrMoved)
 }
 
 // distinct returns the sleds of all lists, sorted and without repeats.
@@ -108,14 +108,14 @@ func (f *function) findUnrecorded(ctx context.Context) ([]wire.UnrecordedRack, e
 
 // askStates requests the rack state of the given sleds, of those that announce rackID, and of every
 // member that their replies name.
-func (f *function) askStates(ctx context.Context, rackID string, sleds []wire.Baseboard) (answers []machine.SledReply) {
+func (f *function) askStates(ctx context.Context, rackID string, sleds []wire.Baseboard) (replies []machine.SledReply) {
 	sleds = distinct(sleds, f.claimants(rackID))
 	for asked := sleds; len(sleds) > 0 && ctx.Err() == nil; asked = distinct(asked, sleds) {
 		round, cancel := context.WithTimeout(ctx, probeTimeout)
-		answers = append(answers, f.sendAll(round, machine.Each(sleds, wire.SledRackState, nil))...)
+		replies = append(replies, f.sendAll(round, machine.Each(sleds, wire.SledRackState, nil))...)
 		cancel()
 		sleds = nil
-		for _, a := range answers {
+		for _, a := range replies {
 			if a.State == nil {
 				continue
 			}
@@ -127,5 +127,5 @@ func (f *function) askStates(ctx context.Context, rackID string, sleds []wire.Ba
 		}
 		sleds = slices.DeleteFunc(distinct(sleds), func(b wire.Baseboard) bool { return slices.Contains(asked, b) })
 	}
-	return answers
+	return replies
 }

@@ -58,119 +58,120 @@ func newHarness(t *testing.T) *harness {
 }
 
 // startRack sends a start request whose network config has the given infrastructure address.
-func (o *harness) startRack(infra string) error {
+func (h *harness) startRack(infra string) error {
 	r := &spec.Request[wire.JoinRequest]{IDs: []string{"r1"}, Body: *joinRequest(1, "a", "b", "c")}
 	r.Body.RackNetworkConfig.InfraIPFirst, r.Body.RackNetworkConfig.InfraIPLast = infra, infra
-	_, err := o.start(o.t.Context(), r)
+	_, err := h.start(h.t.Context(), r)
 	return err
 }
 
-func (o *harness) resetRack() error {
-	_, err := o.reset(o.t.Context(), &spec.Request[wire.RackReset]{IDs: []string{"r1"}, Body: wire.RackReset{Confirm: "r1"}})
+func (h *harness) resetRack() error {
+	_, err := h.reset(h.t.Context(), &spec.Request[wire.RackReset]{IDs: []string{"r1"}, Body: wire.RackReset{Confirm: "r1"}})
 	return err
 }
 
 // infraAddr returns the infrastructure address in the accepted network config.
-func (o *harness) infraAddr() (string, error) {
-	reply, err := o.network(o.t.Context(), &spec.Request[struct{}]{IDs: []string{"r1"}})
+func (h *harness) infraAddr() (string, error) {
+	reply, err := h.network(h.t.Context(), &spec.Request[struct{}]{IDs: []string{"r1"}})
 	if err != nil {
 		return "", err
 	}
 	return reply.(wire.RackNetwork).Config.InfraIPFirst, nil
 }
 
-func (o *harness) must(err error) {
-	o.t.Helper()
+func (h *harness) must(err error) {
+	h.t.Helper()
 	if err != nil {
-		o.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 }
 
-// A start that stalls once its config is stored may find the rack started, reset, and perhaps started anew by others. Whatever
-// is accepted in the end has its config.
+// While a start request is stalled after storing its config, other requests may start the rack,
+// reset it, and start it again. The config that is finally accepted must still be stored.
 func TestStart_StalledBehindAReset(t *testing.T) {
-	for name, anew := range map[string]bool{"and nothing more": false, "and a new start": true} {
+	for name, restart := range map[string]bool{"reset only": false, "reset and a new start": true} {
 		t.Run(name, func(t *testing.T) {
-			o := newHarness(t)
-			o.networks.afterWrite = func() {
-				o.must(o.startRack("2001:db8::2"))
-				o.must(o.resetRack())
-				if anew {
-					o.must(o.startRack("2001:db8::1"))
+			h := newHarness(t)
+			h.networks.afterWrite = func() {
+				h.must(h.startRack("2001:db8::2"))
+				h.must(h.resetRack())
+				if restart {
+					h.must(h.startRack("2001:db8::1"))
 				}
 			}
-			o.must(o.startRack("2001:db8::1"))
-			if got, err := o.infraAddr(); got != "2001:db8::1" {
+			h.must(h.startRack("2001:db8::1"))
+			if got, err := h.infraAddr(); got != "2001:db8::1" {
 				t.Errorf("the accepted config is %q, %v", got, err)
 			}
 		})
 	}
 }
 
-// A reset removes the configs before the record, and may break off in between. What is asked then is answered as during any
-// reset.
-func TestReset_BrokenOff(t *testing.T) {
-	o := newHarness(t)
-	o.must(o.startRack("2001:db8::1"))
-	rev, err := store.Read(t.Context(), o.Networks, "r1.1")
-	o.must(err)
+// A reset deletes the configs before the record. If it is interrupted in between, requests get the
+// same replies as during any reset.
+func TestReset_InterruptedBeforeDeletingTheRecord(t *testing.T) {
+	h := newHarness(t)
+	h.must(h.startRack("2001:db8::1"))
+	rev, err := store.Read(t.Context(), h.Networks, "r1.1")
+	h.must(err)
 	remove := func() {
-		if _, err := store.PurgeAt(t.Context(), o.Networks, "r1.1", rev.Revision); err != nil {
+		if _, err := store.PurgeAt(t.Context(), h.Networks, "r1.1", rev.Revision); err != nil {
 			t.Fatal(err)
 		}
 	}
-	_, err = o.racks.Update(t.Context(), "r1", store.Origin{}, func(r *machine.Record, _ uint64) (bool, error) {
+	_, err = h.racks.Update(t.Context(), "r1", store.Origin{}, func(r *machine.Record, _ uint64) (bool, error) {
 		r.Resetting = true
 		return true, nil
 	})
-	o.must(err)
-	if got, err := o.infraAddr(); got != "2001:db8::1" {
-		t.Errorf("before the configs go: %q, %v", got, err)
+	h.must(err)
+	if got, err := h.infraAddr(); got != "2001:db8::1" {
+		t.Errorf("before the configs are deleted: %q, %v", got, err)
 	}
 	remove()
-	if err := o.startRack("2001:db8::1"); err == nil || wire.AsError(err).Code != wire.MultirackJoinInProgress {
+	if err := h.startRack("2001:db8::1"); err == nil || wire.AsError(err).Code != wire.MultirackJoinInProgress {
 		t.Errorf("start: %v", err)
 	}
-	if _, err := o.infraAddr(); err == nil || wire.AsError(err).Code != wire.RackNotFound {
+	if _, err := h.infraAddr(); err == nil || wire.AsError(err).Code != wire.RackNotFound {
 		t.Errorf("network: %v", err)
 	}
-	o.must(o.resetRack())
-	o.must(o.startRack("2001:db8::3"))
+	h.must(h.resetRack())
+	h.must(h.startRack("2001:db8::3"))
 }
 
-// A request that has seen the record looks for its config when a reset is through.
+// A reset finishes between a request's read of the record and its read of the config.
 func TestReset_BetweenRecordAndConfig(t *testing.T) {
-	o := newHarness(t)
-	reset := func() { o.must(o.resetRack()) }
-	o.must(o.startRack("2001:db8::1"))
-	o.networks.beforeRead = reset
-	if _, err := o.infraAddr(); err == nil || wire.AsError(err).Code != wire.RackNotFound {
+	h := newHarness(t)
+	reset := func() { h.must(h.resetRack()) }
+	h.must(h.startRack("2001:db8::1"))
+	h.networks.beforeRead = reset
+	if _, err := h.infraAddr(); err == nil || wire.AsError(err).Code != wire.RackNotFound {
 		t.Errorf("network: %v", err)
 	}
-	o.must(o.startRack("2001:db8::1"))
-	o.networks.beforeRead = reset
-	o.must(o.startRack("2001:db8::1"))
-	// One that is missing while nobody resets the rack is an error as before.
-	rev, err := store.Read(t.Context(), o.Networks, "r1.1")
-	o.must(err)
-	_, err = store.PurgeAt(t.Context(), o.Networks, "r1.1", rev.Revision)
-	o.must(err)
-	if _, err := o.infraAddr(); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
+	h.must(h.startRack("2001:db8::1"))
+	h.networks.beforeRead = reset
+	h.must(h.startRack("2001:db8::1"))
+	// Without a reset, a missing config is an error.
+	rev, err := store.Read(t.Context(), h.Networks, "r1.1")
+	h.must(err)
+	_, err = store.PurgeAt(t.Context(), h.Networks, "r1.1", rev.Revision)
+	h.must(err)
+	if _, err := h.infraAddr(); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
 		t.Errorf("network without a config: %v", err)
 	}
-	if err := o.startRack("2001:db8::2"); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
+	if err := h.startRack("2001:db8::2"); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
 		t.Errorf("start without a config: %v", err)
 	}
 }
 
-// Of two racks that name a sled the one that did so first has it, whatever else is written of it before its driver looks.
-func TestOthers_TheFirstStaysFirst(t *testing.T) {
-	for name, write := range map[string]func(o *harness) error{
-		"another network config": func(o *harness) error { return o.startRack("2001:db8::2") },
-		"completion": func(o *harness) error {
+// The rack that listed a sled first keeps its precedence, even if its record is written again
+// before the driver runs.
+func TestOtherRacks_LaterWritesKeepPrecedence(t *testing.T) {
+	for name, write := range map[string]func(h *harness) error{
+		"another network config": func(h *harness) error { return h.startRack("2001:db8::2") },
+		"completion": func(h *harness) error {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 			defer cancel()
-			if _, err := o.complete(ctx, &spec.Request[struct{}]{IDs: []string{"r1"}}); wire.AsError(err).Code != wire.DeadlineExceeded {
+			if _, err := h.complete(ctx, &spec.Request[struct{}]{IDs: []string{"r1"}}); wire.AsError(err).Code != wire.DeadlineExceeded {
 				return err
 			}
 			return nil
@@ -178,18 +179,18 @@ func TestOthers_TheFirstStaysFirst(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				o := newHarness(t)
-				o.must(o.startRack("2001:db8::1"))
-				_, err := o.start(t.Context(), &spec.Request[wire.JoinRequest]{IDs: []string{"r2"}, Body: withOwnSubnet("r2", joinRequest(1, "a", "b", "c"))})
-				o.must(err)
-				o.must(write(o))
-				all, err := o.readRacks(t.Context(), "r1")
-				o.must(err)
-				now, err := o.racks.View(t.Context(), "r1")
-				o.must(err)
-				answers := []machine.SledReply{{From: sledOf("a")}}
-				machine.Recognize(machine.Rival{Name: "r1", Record: now.Doc, Revision: now.Revision}, all, answers)
-				if answers[0].Others.First != "" {
+				h := newHarness(t)
+				h.must(h.startRack("2001:db8::1"))
+				_, err := h.start(t.Context(), &spec.Request[wire.JoinRequest]{IDs: []string{"r2"}, Body: withOwnSubnet("r2", joinRequest(1, "a", "b", "c"))})
+				h.must(err)
+				h.must(write(h))
+				all, err := h.readRacks(t.Context(), "r1")
+				h.must(err)
+				now, err := h.racks.View(t.Context(), "r1")
+				h.must(err)
+				replies := []machine.SledReply{{From: sledOf("a")}}
+				machine.Recognize(machine.Rival{Name: "r1", Record: now.Doc, Revision: now.Revision}, all, replies)
+				if replies[0].Others.First != "" {
 					t.Errorf("r2, written at %d, comes before %s", all[0].Revision, machine.Codec.Encode(now.Doc))
 				}
 			})

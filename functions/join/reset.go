@@ -12,14 +12,13 @@ import (
 	"muster/wire"
 )
 
-// resetMargin is the number of generations (network config versions) above the rack's highest that
-// a reset also deletes. A rejected request can leave a stored config there that the rack's record
-// does not mention.
+// resetMargin is the number of generations above the rack's highest that a reset also deletes. A
+// rejected request can leave a stored config there that the rack's record does not mention.
 const resetMargin = 16
 
-// reset handles join.reset. It marks the rack's record as resetting, orders the rack's sleds
-// (servers) to erase their state of the rack, and then deletes the rack. The record is deleted
-// last, so that an interrupted reset can be repeated.
+// reset handles join.reset. It marks the rack's record as resetting, orders the rack's sleds to
+// erase their state of the rack, and then deletes the rack. The record is deleted last, so that an
+// interrupted reset can be repeated.
 func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (any, error) {
 	rack := r.IDs[0]
 	if r.Body.Confirm != rack {
@@ -27,11 +26,11 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 	}
 	checkedID := ""
 	if !r.Body.Force { // the operator may be judging the rack by an outdated record
-		record, answers, err := f.observe(ctx, rack)
+		record, replies, err := f.observe(ctx, rack)
 		if err != nil {
 			return nil, err
 		}
-		if err := record.Behind(answers); err != nil {
+		if err := record.Behind(replies); err != nil {
 			if record.Resetting { // an earlier attempt may have erased some sleds
 				err = wire.AsError(err).With("outcome", wire.Unknown)
 			}
@@ -42,14 +41,13 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 	from := r.Origin
 	from.Digest = "" // otherwise a retry with the same request ID that adds force would be rejected for its different body
 	_, err := f.racks.Update(ctx, rack, from, func(doc *machine.Record, revision uint64) (bool, error) {
-		// While the sleds were asked, another reset may have finished and a new join may have taken the name.
+		// While the sleds were asked, another reset may have finished and a new join may have taken
+		// the name.
 		if !doc.Exists() || !r.Body.Force && doc.ID != checkedID {
 			return false, errNotFound(rack)
 		}
-		// If two racks list the same sled, the rack that listed it first has precedence. Dated
-		// keeps this write from changing that order.
 		return doc.Dated(revision, func() (bool, error) {
-			changed := !doc.Resetting // once set, the rack's background loop sends the sleds no more requests
+			changed := !doc.Resetting // once set, the driver sends the sleds no more requests
 			doc.Resetting = true
 			return changed, nil
 		})
@@ -72,7 +70,6 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 		return nil, wire.Errorf(wire.Unavailable, "%d sleds did not respond; repeat the reset when they are back, or use force to skip them", len(unreachable)).
 			With("reason", wire.NotConnected).With("unreachable", unreachable)
 	}
-	// Remove the rack's labels from the hives (managed hosts) that run on its sleds.
 	if err := f.removeLabels(ctx, rack, doc.Hives); err != nil && !r.Body.Force {
 		return nil, err
 	}
@@ -121,26 +118,25 @@ const (
 	eraseRetryDelay = 250 * time.Millisecond
 )
 
-// eraseSleds orders every current or former member that may hold state of the rack (doc.Known),
-// and any other sled that announces the rack, to erase that state. It returns the known sleds that
-// did not confirm. Each sled is ordered twice. Sleds
-// send each other shares of the rack's secret, and a share that was in flight can arrive after the
-// first order; the second order erases it.
+// eraseSleds orders every current or former member that may hold state of the rack, and any other
+// sled that announces the rack, to erase that state. It returns the known sleds that did not
+// confirm. Each sled is ordered twice. Sleds send each other shares of the rack's secret, and a
+// share that was in flight can arrive after the first order; the second order erases it.
 func (f *function) eraseSleds(ctx context.Context, doc *machine.Record) []wire.Baseboard {
 	unreachable, erasedOnce := []wire.Baseboard{}, map[wire.Baseboard]bool{}
 	pending := distinct(doc.Known, f.claimants(doc.RackID))
 	for round := 1; len(pending) > 0; round++ {
-		answers := f.sendAll(ctx, machine.Each(pending, wire.SledReset, wire.SledForget{RackID: doc.RackID}))
+		replies := f.sendAll(ctx, machine.Each(pending, wire.SledReset, wire.SledForget{RackID: doc.RackID}))
 		pending = nil
 		needsDelay := false
-		for _, a := range answers {
+		for _, a := range replies {
 			switch {
 			case a.Err == nil && !erasedOnce[a.From]:
 				erasedOnce[a.From] = true
 				pending = append(pending, a.From)
 			// Done: second confirmation, or the sled now belongs to another rack.
 			case a.Err == nil, a.Err.Code == wire.WrongRack:
-			case !a.Silent && a.Err.Code.Retryable() && round < eraseRounds: // Silent: no reply at all
+			case !a.Silent && a.Err.Code.Retryable() && round < eraseRounds:
 				needsDelay = true
 				pending = append(pending, a.From)
 			case slices.Contains(doc.Known, a.From):

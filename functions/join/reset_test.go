@@ -28,10 +28,10 @@ func (l *beforeWriteLog) Write(ctx context.Context, entries []store.Entry) (uint
 	return l.Log.Write(ctx, entries)
 }
 
-// A reset whose caller got no answer goes on while he repeats it and starts the rack anew: it touches nothing of the new
-// start, wherever it was overtaken.
-func TestReset_LateTouchesNoNewStart(t *testing.T) {
-	for _, overtaken := range []string{"before it looks", "before the first config", "before the record"} {
+// A reset whose caller has timed out keeps running while the caller repeats it and starts the rack
+// again. The first reset must not affect the new join, wherever it was overtaken.
+func TestReset_OvertakenResetSparesANewJoin(t *testing.T) {
+	for _, overtaken := range []string{"before the read", "before the first config", "before the record"} {
 		t.Run(overtaken, func(t *testing.T) {
 			racks, networks := &beforeWriteLog{Log: store.NewMemory(wire.BucketRacks)}, &beforeWriteLog{Log: store.NewMemory(wire.BucketNetworks)}
 			f := &function{Deps: Deps{Now: time.Now, Racks: racks, Networks: networks}}
@@ -65,7 +65,7 @@ func TestReset_LateTouchesNoNewStart(t *testing.T) {
 				start("second")
 			}
 			switch overtaken {
-			case "before it looks":
+			case "before the read":
 				other()
 			case "before the first config":
 				networks.before = other
@@ -77,17 +77,18 @@ func TestReset_LateTouchesNoNewStart(t *testing.T) {
 			}
 			now, err := f.racks.View(ctx, "r1")
 			if err != nil || now.Doc.ID != "second" {
-				t.Fatalf("the new start is %+v, %v", now.Doc, err)
+				t.Fatalf("the new join's record is %+v, %v", now.Doc, err)
 			}
 			if c, err := f.readConfig(ctx, "r1", now.Doc.Accepted); err != nil || c.InfraIPFirst != "second" {
-				t.Errorf("its config is %+v, %v", c, err)
+				t.Errorf("the new join's config is %+v, %v", c, err)
 			}
 		})
 	}
 }
 
-// A reset with a request id is done once: its retry, which comes when the rack was started anew, succeeds and resets nothing.
-func TestReset_RetryTouchesNoNewStart(t *testing.T) {
+// A reset with a request ID is applied once. A retry that arrives after the rack was started again
+// succeeds and resets nothing.
+func TestReset_RetrySparesANewJoin(t *testing.T) {
 	racks := store.NewMemory(wire.BucketRacks)
 	f := &function{Deps: Deps{Now: time.Now, Racks: racks, Networks: store.NewMemory(wire.BucketNetworks)}, log: slog.New(slog.DiscardHandler)}
 	f.racks = store.New(store.Log(racks), machine.Codec, store.Config{})
@@ -108,7 +109,7 @@ func TestReset_RetryTouchesNoNewStart(t *testing.T) {
 		return err
 	}
 	start("first")
-	for range 2 { // the second when nothing is there
+	for range 2 { // the second time, the rack does not exist
 		if err := reset("id"); err != nil {
 			t.Fatal(err)
 		}
@@ -118,7 +119,7 @@ func TestReset_RetryTouchesNoNewStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	if now, err := f.racks.View(t.Context(), "r1"); err != nil || now.Doc.ID != "second" || now.Doc.Resetting {
-		t.Errorf("the new start is %+v, %v", now.Doc, err)
+		t.Errorf("the new join's record is %+v, %v", now.Doc, err)
 	}
 	if err := reset("another"); err != nil {
 		t.Fatal(err)
@@ -128,8 +129,8 @@ func TestReset_RetryTouchesNoNewStart(t *testing.T) {
 	}
 }
 
-// A reset that failed since sleds were silent is repeated with force, and may have the same request id.
-func TestReset_ForceIsTheSameReset(t *testing.T) {
+// A reset that failed because of silent sleds can be repeated with force under the same request ID.
+func TestReset_RetryMayAddForce(t *testing.T) {
 	b := wire.Baseboard{PartNumber: "p", SerialNumber: "s"}
 	f := &function{
 		Deps: Deps{
@@ -160,15 +161,16 @@ func TestReset_ForceIsTheSameReset(t *testing.T) {
 	}
 }
 
-// A sled that says that it cannot be now, as one that has just stood still, is asked again before it counts as out of reach.
-func TestReset_AsksAgainWhoCannotNow(t *testing.T) {
+// A sled that replies with a retryable error, as after a stall, is retried before it counts as
+// unreachable.
+func TestReset_RetriesSledsAfterRetryableErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		board := wire.Baseboard{PartNumber: "p", SerialNumber: "s"}
 		for busy, left := range map[int]int{0: 0, 1: 0, 2: 0, 100: 1} {
 			asked := 0
 			f := &function{requestSlots: make(chan struct{}, 1), Deps: Deps{Ask: func(context.Context, wire.Baseboard, string, any, any) error {
 				if asked++; asked <= busy {
-					return wire.Errorf(wire.DeadlineExceeded, "it stood still")
+					return wire.Errorf(wire.DeadlineExceeded, "the sled stalled")
 				}
 				return nil
 			}}}

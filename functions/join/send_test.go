@@ -12,8 +12,8 @@ import (
 	"muster/wire"
 )
 
-// What of an answer counts as an ack.
-func TestAskOne_TakesNoGarbageForAnAck(t *testing.T) {
+// Only a well-formed reply counts as an ack.
+func TestSendOne_MalformedReplyIsNoAck(t *testing.T) {
 	board, other := wire.Baseboard{PartNumber: "p", SerialNumber: "s"}, wire.Baseboard{PartNumber: "p", SerialNumber: "o"}
 	for i, x := range []struct {
 		op    string

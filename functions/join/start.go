@@ -12,9 +12,9 @@ import (
 	"muster/wire"
 )
 
-// start handles join.start, which begins to bring a rack of sleds (servers) into the cluster, or
-// corrects the sleds or network config of a join in progress. It only stores the request; a
-// background worker then contacts the sleds.
+// start handles join.start, which begins to bring a rack of sleds into the cluster, or corrects the
+// sleds or network config of a join in progress. It only stores the request; the driver then
+// contacts the sleds.
 func (f *function) start(ctx context.Context, r *spec.Request[wire.JoinRequest]) (any, error) {
 	doc, changed, err := f.beginJoin(ctx, r, machine.ByJoin)
 	if err != nil {
@@ -35,10 +35,10 @@ func (f *function) initialize(ctx context.Context, r *spec.Request[wire.JoinRequ
 // beginJoin handles a start or initialize request, as selected by kind. It returns the rack's
 // record and whether the request changed it.
 //
-// The network config is stored first, under its own key and a new generation (version number). An
-// update of the record then accepts the config by setting Record.Accepted to that generation. If
-// that update is rejected, the config is deleted. Both steps are repeated if another writer changed
-// the record in between (machine.ErrMoved).
+// The network config is stored first, under its own key and a new generation. An update of the
+// record then accepts the config by setting Record.Accepted to that generation. If that update is
+// rejected, the config is deleted. Both steps are repeated if another writer changed the record in
+// between (machine.ErrMoved).
 func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinRequest], kind string) (*machine.Record, bool, error) {
 	if err := f.validateJoin(ctx, r); err != nil {
 		return nil, false, err
@@ -67,10 +67,6 @@ func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinReque
 			return nil, false, err
 		}
 		q := machine.Request{Base: base.Doc, Kind: kind, Join: req, Config: config.generation, Stored: config.revision != 0, IDs: ids}
-		// UpdateAlone is a compare-and-set update that is not batched with others, and writes the
-		// entries in v.With atomically with the record. q.Begin applies the request. Dated runs it
-		// and maintains the revision at which the rack last added a sled, which decides between
-		// racks that list the same sled.
 		result, err := f.racks.UpdateAlone(ctx, rack, r.Origin, func(doc *machine.Record, at store.Position) (v store.Decision, err error) {
 			oldSubnet := doc.RackSubnet
 			if v.Changed, err = doc.Dated(at.Revision, func() (bool, error) { return q.Begin(doc) }); err == nil && doc.RackSubnet != oldSubnet {
@@ -100,7 +96,7 @@ func (f *function) settleConfig(ctx context.Context, rack string, config stagedC
 	if config.revision == 0 { // the request stored no config
 		return false, nil
 	}
-	accepted := !machine.NeverAccepted(result.Doc, config.generation, err) // NotTaken: certain never to be accepted
+	accepted := !machine.NeverAccepted(result.Doc, config.generation, err)
 	// A non-zero Time means that the update wrote nothing, as for a client's retry. result may then
 	// be old, and the rack may have been reset since, so check the current record.
 	if err == nil && accepted && !result.Time.IsZero() {
@@ -127,13 +123,12 @@ func (f *function) stageConfig(ctx context.Context, rack string, base *machine.R
 	subnet := req.RackNetworkConfig.RackSubnet
 	placeholder := stagedConfig{generation: base.Accepted + 1}
 	if base.Exists() {
-		// Refusal returns the error that rejects the request, or nil. Its last argument says
-		// whether the request has the record's sleds and config. Pass true first, to find the
-		// rejections that apply even then, and false once the configs are known to differ.
+		// Assume first that the request matches the record, to find the rejections that do not
+		// depend on the config.
 		if machine.Refusal(base, kind, subnet, true) != nil {
 			return placeholder, nil
 		}
-		accepted, err := f.readConfigInForce(ctx, rack, base)
+		accepted, err := f.readCurrentConfig(ctx, rack, base)
 		if err != nil {
 			return stagedConfig{}, err
 		}

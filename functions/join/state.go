@@ -2,9 +2,8 @@ package join
 
 import "muster/functions/join/machine"
 
-// State is the stage that a rack, a group of servers called sleds, has reached in joining a
-// cluster. This file re-exports the types and constants of package machine (the state machine) that
-// callers of the join service need.
+// State is the stage that a rack has reached in joining a cluster. This file re-exports the types
+// and constants of package machine that callers of join need.
 type State = machine.State
 
 // Status is the reply to the request join.status.
@@ -15,11 +14,11 @@ type Status = machine.Status
 const (
 	Uninitialized         = machine.Uninitialized // no join was requested
 	Requested             = machine.Requested
-	Starting              = machine.Starting             // choosing the coordinator, the sled that generates the rack's secret
+	Starting              = machine.Starting             // choosing the coordinator
 	Reconfiguring         = machine.Reconfiguring        // the coordinator splits the secret into one share per sled
 	Preparing             = machine.Preparing            // the sleds store their shares
-	Committing            = machine.Committing           // the sleds make their shares final
-	StartingAgents        = machine.StartingAgents       // each sled launches its workload
+	Committing            = machine.Committing           // the sleds commit the epoch
+	StartingAgents        = machine.StartingAgents       // each sled starts its agent
 	ConfiguringNetwork    = machine.ConfiguringNetwork   // the sleds apply the rack's network config
 	AwaitingCompletion    = machine.AwaitingCompletion   // waiting for the operator to call complete
 	AwaitingConfirmation  = machine.AwaitingConfirmation // after the join: a new network config reverts unless confirmed

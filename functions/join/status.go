@@ -17,15 +17,15 @@ import (
 const probeTimeout = time.Second
 
 // status handles the join.status request. It describes the stored record of a rack, and adds what
-// the record does not hold: what the sleds say of themselves, and a subnet shared with another rack.
+// the record does not hold: the state that the sleds report, and a subnet shared with another rack.
 func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	rack := r.IDs[0]
-	record, answers, err := f.observe(ctx, rack)
+	record, replies, err := f.observe(ctx, rack)
 	if err != nil {
 		return nil, err
 	}
 	s := machine.Describe(rack, record)
-	s.Observe(record, answers)
+	s.Observe(record, replies)
 	announced := f.announcements().bySled
 	s.AddProblem(slices.DeleteFunc(record.Participants(), func(b wire.Baseboard) bool { return !announced[b].Twin }),
 		"has a duplicate: two processes announce themselves as this sled; stop one, or correct its --part and --serial")
@@ -41,25 +41,25 @@ func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, 
 // observe reads a rack's record and then asks its sleds for their identities. If they are ahead
 // only because the record has changed in between, it starts over.
 func (f *function) observe(ctx context.Context, rack string) (*machine.Record, []machine.SledReply, error) {
-	var answers []machine.SledReply
+	var replies []machine.SledReply
 	for last := uint64(0); ; {
 		view, err := f.racks.View(ctx, rack)
 		if err != nil {
 			return nil, nil, err
 		}
-		record := view.Doc.At(f.Now()) // At expires an overdue trial, even if that is not stored yet
+		record := view.Doc.At(f.Now()) // expires an overdue trial, even if that is not stored yet
 		if view.Revision != last {
-			last, answers = view.Revision, f.probeMembers(ctx, record)
-			if record.Behind(answers) != nil {
+			last, replies = view.Revision, f.probeMembers(ctx, record)
+			if record.Behind(replies) != nil {
 				continue
 			}
 		}
-		return record, answers, nil
+		return record, replies, nil
 	}
 }
 
-// probeMembers requests the identities of the sleds that hold shares. If the time runs out, a recent
-// announcement stands in for a missing reply, so that a busy sled does not count as dead.
+// probeMembers requests the identities of the sleds that hold shares. If the time runs out, a
+// recent announcement substitutes for a missing reply, so that a busy sled does not count as dead.
 func (f *function) probeMembers(ctx context.Context, r *machine.Record) []machine.SledReply {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -67,13 +67,13 @@ func (f *function) probeMembers(ctx context.Context, r *machine.Record) []machin
 	if r.LastCommitted != nil || r.State == machine.Committing {
 		holders = r.Participants()
 	}
-	answers := f.askIdentities(ctx, r, holders)
-	for i, a := range answers {
+	replies := f.askIdentities(ctx, r, holders)
+	for i, a := range replies {
 		if last, ok := f.announcements().bySled[a.From]; ok && a.Silent && ctx.Err() != nil && f.Now().Sub(last.receivedAt) <= announcementTTL {
-			answers[i] = machine.SledReply{From: a.From, Op: a.Op, Identity: &last.Identity}
+			replies[i] = machine.SledReply{From: a.From, Op: a.Op, Identity: &last.Identity}
 		}
 	}
-	return answers
+	return replies
 }
 
 // operation handles join.operation, a coarse summary of the rack's state.
@@ -85,8 +85,8 @@ func (f *function) operation(ctx context.Context, r *spec.Request[struct{}]) (an
 	return machine.Operation(doc.Doc), nil
 }
 
-// network handles join.network. It returns the network config that the sleds should currently have
-// (in force) and its generation (version number), with the config's authentication keys redacted.
+// network handles join.network. It returns the current network config and its generation, with the
+// config's authentication keys redacted.
 func (f *function) network(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	rack := r.IDs[0]
 	for {
@@ -98,7 +98,7 @@ func (f *function) network(ctx context.Context, r *spec.Request[struct{}]) (any,
 			return nil, errNotFound(rack)
 		}
 		doc.Doc = doc.Doc.At(f.Now())
-		config, err := f.readConfigInForce(ctx, rack, doc.Doc)
+		config, err := f.readCurrentConfig(ctx, rack, doc.Doc)
 		switch {
 		case errors.Is(err, machine.ErrMoved) && doc.Doc.Resetting: // the reset has already deleted the config
 			return nil, errNotFound(rack)

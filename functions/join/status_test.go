@@ -12,25 +12,25 @@ import (
 	"muster/wire"
 )
 
-// A reply outranks an announcement, which may be old. An announcement stands in only for a sled that
-// is too slow to reply, and only while it is recent.
+// A reply outranks an announcement, which may be old. An announcement substitutes only for the
+// reply of a sled that is too slow to reply, and only while it is recent.
 func TestStatus_PrefersRepliesToAnnouncements(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		whole := wire.Identity{RackID: new("r"), CommittedEpoch: new(uint64(2)), Started: true}
+		intact := wire.Identity{RackID: new("r"), CommittedEpoch: new(uint64(2)), Started: true}
 		r := &machine.Record{RackID: "r", State: machine.Completed, LastCommitted: new(uint64(2)), Epoch: 2}
-		r.Peers = sledsOf("reinstalled", "repaired", "slow", "frozen", "well", "well too", "well as well")
+		r.Peers = sledsOf("reinstalled", "repaired", "slow", "frozen", "healthy1", "healthy2", "healthy3")
 		r.Known = r.Peers
 		f := &function{Deps: Deps{Now: time.Now}, requestSlots: make(chan struct{}, len(r.Peers))}
-		slow := whole
+		slow := intact
 		slow.Baseboard = sledOf("slow")
 		f.announced.Store(&announced{bySled: map[wire.Baseboard]announcement{
-			sledOf("reinstalled"): {whole, time.Now()},
+			sledOf("reinstalled"): {intact, time.Now()},
 			sledOf("repaired"):    {wire.Identity{}, time.Now()},
 			sledOf("slow"):        {slow, time.Now()},
-			sledOf("frozen"):      {whole, time.Now().Add(-announcementTTL)},
+			sledOf("frozen"):      {intact, time.Now().Add(-announcementTTL)},
 		}})
 		f.Ask = func(ctx context.Context, to wire.Baseboard, _ string, _, reply any) error {
-			id := whole
+			id := intact
 			switch to.SerialNumber {
 			case "slow", "frozen":
 				<-ctx.Done()

@@ -12,11 +12,11 @@ import (
 // This file ensures that no two racks get the same rack_subnet. All rack subnets are /56 networks,
 // so any two are either equal or disjoint.
 //
-// The racks' records in the KV bucket f.Racks (f.racks is its typed view) are the source of truth.
-// To prevent races, each subnet also has a claim key in the same bucket, whose value is a rack
-// name. A request reads the claim, checks that no other record has the subnet, and writes the claim
-// atomically with its rack's record, on condition that the claim is unchanged. If two racks request
-// the same subnet concurrently, one write conflicts; that request starts over and is rejected.
+// The racks' records are the source of truth. To prevent races, each subnet also has a claim key in
+// the same bucket, whose value is a rack name. A request reads the claim, checks that no other
+// record has the subnet, and writes the claim atomically with its rack's record, on condition that
+// the claim is unchanged. If two racks request the same subnet concurrently, one write conflicts;
+// that request starts over and is rejected.
 
 // claimSubnet returns the claim entry to write with the rack's record, or an error if another rack
 // has the subnet.
@@ -45,7 +45,7 @@ func (f *function) readSubnetClaim(ctx context.Context, rack, subnet string) ([]
 		}
 	}
 	others, err := f.readRacks(ctx, rack)
-	return []store.Entry{{Key: key, Value: []byte(rack), Follows: last.Revision}}, others, err // Follows: the expected revision
+	return []store.Entry{{Key: key, Value: []byte(rack), Follows: last.Revision}}, others, err
 }
 
 // checkUnrecordedSubnet returns an error if a rack that has no record, but could be adopted, has the
@@ -62,9 +62,9 @@ func (f *function) checkUnrecordedSubnet(ctx context.Context, subnet string) err
 	return err
 }
 
-// releaseSubnet deletes the rack's claim during a reset, which discards the rack's setup. revision
-// is the revision of the record that is being reset. A claim with a higher revision was written
-// when the rack was set up again, and is left in place.
+// releaseSubnet deletes the rack's claim during a reset. revision is the revision of the record
+// that is being reset. A claim with a higher revision was written when the rack was set up again,
+// and is left in place.
 func (f *function) releaseSubnet(ctx context.Context, rack, subnet string, revision uint64) error {
 	if subnet == "" {
 		return nil
@@ -87,12 +87,12 @@ const subnetIndexTTL = 2 * time.Second
 // racksSharingSubnet returns the other racks that have the same subnet as r, the record of the
 // named rack. Older releases allowed such duplicates. It is best effort and ignores read errors.
 func (f *function) racksSharingSubnet(ctx context.Context, rack string, r *machine.Record) (names []string) {
-	if len(r.Peers) == 0 { // the rack has no member servers
+	if len(r.Peers) == 0 {
 		return nil
 	}
 	index := f.subnetCache.Load()
 	if index == nil || f.Now().Sub(index.builtAt) > subnetIndexTTL {
-		all, err := f.readRacks(ctx, "") // "": exclude no rack
+		all, err := f.readRacks(ctx, "")
 		if err != nil {
 			return nil
 		}

@@ -11,13 +11,11 @@ import (
 	"muster/wire"
 )
 
-// statusSection defines the "racks" section of the muster status command and of the dashboard. Look
-// fetches the section's contents, Ops lists the join operations that Look calls, and More is the
-// shell command that lists all racks.
+// statusSection defines the "racks" section of muster status and of the board.
 var statusSection = &spec.StatusSection{Title: "racks", More: "muster join racks", Ops: []string{"racks", "status"}, Look: summarizeRacks}
 
 // summarizeRacks lists all racks, requests the status of each, and returns the counts and findings.
-// It runs in the client, and uses call to send requests to the join service.
+// It runs in the client, and uses call to send requests to join.
 func summarizeRacks(ctx context.Context, call spec.AskOp) (s spec.Summary, err error) {
 	for after, more := "", true; more; {
 		var page wire.Racks
@@ -64,9 +62,8 @@ func classifyUnrecorded(u wire.UnrecordedRack) spec.Finding {
 	return f
 }
 
-// classifyRack converts a rack's list entry and status into a finding. A rack is graded spec.Faulty
-// (needs an operator) unless it is healthy (Well) or progressing normally (UnderWay). s.Change is a
-// change to the members or the network config of a rack that has already joined.
+// classifyRack converts a rack's list entry and status into a finding. A rack is graded faulty
+// unless it is healthy or progressing normally.
 func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 	f := spec.Finding{Name: l.Rack, Grade: spec.Faulty, More: "muster join status " + l.Rack}
 	state, problem := State(s.State), cmp.Or(s.Message, firstProblem(s))
@@ -87,7 +84,7 @@ func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 		f.State, f.Grade, f.Detail = "changing", spec.InProgress, s.Change.Kind+" change, in "+s.Change.State
 	case joined:
 		f.State, f.Grade = "joined", spec.Healthy
-	case state == AwaitingCompletion && len(s.Missing) > 0: // Missing lists the sleds that the join waits for
+	case state == AwaitingCompletion && len(s.Missing) > 0:
 		f.State, f.Grade, f.Detail = "joining", spec.InProgress, "verifying its sleds before completion"
 	case state == AwaitingCompletion:
 		f.State, f.Grade, f.Detail = "joining", spec.InProgress, "waiting for: muster join complete "+l.Rack
@@ -97,9 +94,9 @@ func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
 	return f
 }
 
-// firstProblem describes the first problem that the status lists for a sled (server), followed by
-// the number of further problems. If the status lists none, it uses the errors from starting the
-// sleds' agents (workloads) instead. It returns "" if there are none of those either.
+// firstProblem describes the first problem that the status lists for a sled, followed by the number
+// of further problems. If the status lists none, it uses the errors from starting the sleds' agents
+// instead. It returns "" if there are none of those either.
 func firstProblem(s *wire.RackStatus) string {
 	problems := s.Problems
 	if s.Change != nil {

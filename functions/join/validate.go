@@ -11,10 +11,9 @@ import (
 	"muster/wire"
 )
 
-// validateJoin validates the body of a start or initialize request, which sets up the rack (group
-// of servers) named r.IDs[0], and returns an error that lists the problems. It returns nil despite
-// problems if alreadyAccepted is true, because an older release with weaker validation may have
-// accepted the same network config.
+// validateJoin validates the body of a start or initialize request, and returns an error that lists
+// the problems. It returns nil despite problems if alreadyAccepted is true, because an older
+// release with weaker validation may have accepted the same network config.
 func (f *function) validateJoin(ctx context.Context, r *spec.Request[wire.JoinRequest]) error {
 	problems := rackconfig.Check(&r.Body)
 	if len(problems) == 0 {
@@ -36,20 +35,20 @@ func invalidRequest(problems []wire.Problem) *wire.Error {
 	return wire.Invalid(problems[0].Field, "%s: %s%s", problems[0].Field, problems[0].Problem, more).With("problems", problems)
 }
 
-// alreadyAccepted reports whether the request has a valid list of servers (TrustQuorumPeers) and
-// either is a retry of an accepted request or has the rack's current network config. If the rack or
-// its config cannot be read, the result is false, with the error only if a retry may help.
+// alreadyAccepted reports whether the request has a valid list of peers and either is a retry of an
+// accepted request or has the rack's current network config. If the rack or its config cannot be
+// read, the result is false, with the error only if a retry may help.
 func (f *function) alreadyAccepted(ctx context.Context, r *spec.Request[wire.JoinRequest]) (bool, error) {
 	if !rackconfig.ValidPeers(r.Body.TrustQuorumPeers) || r.Body.RackNetworkConfig == nil {
 		return false, nil
 	}
-	if _, isRetry, err := f.racks.Recall(r.Origin); err != nil || isRetry { // looks up the request's idempotency key
+	if _, isRetry, err := f.racks.Recall(r.Origin); err != nil || isRetry {
 		return isRetry, err
 	}
 	current, err := f.racks.View(ctx, r.IDs[0])
 	if err == nil && current.Doc.Exists() {
 		var accepted *wire.RackNetworkConfig
-		if accepted, err = f.readConfigInForce(ctx, r.IDs[0], current.Doc); err == nil {
+		if accepted, err = f.readCurrentConfig(ctx, r.IDs[0], current.Doc); err == nil {
 			return rackconfig.Same(accepted, r.Body.RackNetworkConfig), nil
 		}
 	}

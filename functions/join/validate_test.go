@@ -11,9 +11,9 @@ import (
 	"muster/wire"
 )
 
-// An older release took configs that are refused today. What such a rack was started with is a repeat, other sleds are a
-// correction, and only another config is judged.
-func TestStart_AConfigThatWasTakenIsNotJudgedAnew(t *testing.T) {
+// An older release accepted configs that are invalid today. A request with such a rack's config is
+// accepted, with the same sleds or with others. Only a different config is validated.
+func TestStart_DoesNotRevalidateAnAcceptedConfig(t *testing.T) {
 	racks := store.NewMemory(wire.BucketRacks)
 	f := &function{
 		Deps: Deps{Racks: racks, Networks: store.NewMemory(wire.BucketNetworks), NewID: func() string { return "id" }},
@@ -43,7 +43,7 @@ func TestStart_AConfigThatWasTakenIsNotJudgedAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := f.start(t.Context(), old()); err != nil || got != (wire.JoinStarted{Rack: "r1", ID: "id", Generation: 1}) {
-		t.Errorf("the same again: %+v, %v", got, err)
+		t.Errorf("the same request: %+v, %v", got, err)
 	}
 	r := old()
 	r.Body.RackNetworkConfig.InfraIPLast = "2001:db8::2"

@@ -27,23 +27,23 @@ type Adoption struct {
 	base    *Record               // the snapshot
 	own     *Record               // base, or the start of a new record if base is not that of this rack ID
 	config  *quorum.Configuration // of the adopted epoch
-	answers []SledReply           // the successful replies
+	replies []SledReply           // the successful replies
 }
 
 // Adopt decides which epoch and network config the rack with ids.RackID continues with.
 //
 // The newest epoch that a sled or the record knows as committed wins, provided that a threshold of
-// its members report the same configuration. Otherwise Adopt fails, because going on with an older
-// epoch loses a secret. With force it takes the highest epoch that a threshold report.
-func Adopt(base *Record, ids Fresh, answers []SledReply, force bool) (*Adoption, error) {
+// its members report the same configuration. Otherwise Adopt fails, because continuing with an
+// older epoch loses a secret. With force it takes the highest epoch that a threshold report.
+func Adopt(base *Record, ids Fresh, replies []SledReply, force bool) (*Adoption, error) {
 	a := &Adoption{base: base, own: base}
 	if base.RackID != ids.RackID {
-		if base.Epoch != 0 && !base.dissolved(answers) {
+		if base.Epoch != 0 && !base.dissolved(replies) {
 			return nil, wire.Invalid("rack_id", "this name belongs to the rack %s; adopt %s under another name", base.RackID, ids.RackID)
 		}
 		a.own = &Record{Kind: cmp.Or(base.Kind, ByJoin), ID: cmp.Or(base.ID, ids.ID), RackID: ids.RackID}
 	}
-	a.answers = slices.DeleteFunc(slices.Clone(answers), func(s SledReply) bool { return s.State == nil })
+	a.replies = slices.DeleteFunc(slices.Clone(replies), func(s SledReply) bool { return s.State == nil })
 	if err := a.chooseEpoch(force); err != nil {
 		return nil, err
 	}
@@ -61,14 +61,14 @@ func Adopt(base *Record, ids Fresh, answers []SledReply, force bool) (*Adoption,
 
 // dissolved reports whether so many members have left the rack that the others, silent ones included,
 // cannot recover its secret. Its record can then be replaced.
-func (r *Record) dissolved(answers []SledReply) bool {
-	h := r.classifyHolders(answers)
+func (r *Record) dissolved(replies []SledReply) bool {
+	h := r.classifyHolders(replies)
 	return len(r.committedMembers())-len(h.lost) < h.threshold
 }
 
 // states returns the replies of the sleds that belong to the rack.
 func (a *Adoption) states() (all []*quorum.RackState) {
-	for _, s := range a.answers {
+	for _, s := range a.replies {
 		if a.own.owns(s.Identity) {
 			all = append(all, s.State)
 		}
@@ -94,7 +94,7 @@ func (a *Adoption) members() []*quorum.RackState {
 // silent returns the given sleds that did not reply.
 func (a *Adoption) silent(sleds []wire.Baseboard) []wire.Baseboard {
 	return slices.DeleteFunc(sleds, func(b wire.Baseboard) bool {
-		return slices.ContainsFunc(a.answers, func(s SledReply) bool { return s.From == b })
+		return slices.ContainsFunc(a.replies, func(s SledReply) bool { return s.From == b })
 	})
 }
 
@@ -205,13 +205,13 @@ func subnetNumber(rack string, sled wire.Subnet) int {
 
 // Needed reports whether Apply would change the record.
 func (a *Adoption) Needed() bool {
-	return a.own != a.base || a.base.Resetting || a.base.committedEpoch() != a.config.Epoch || a.base.Behind(a.answers) != nil
+	return a.own != a.base || a.base.Resetting || a.base.committedEpoch() != a.config.Epoch || a.base.Behind(a.replies) != nil
 }
 
 // Apply rebuilds r, and reports whether it changed. generation is the one under which a.Network is
-// stored, or 0 if that is nil. The rack counts as joined afterwards. If the sleds were in the middle
-// of a change, a new epoch for the adopted members ends it. Apply returns ErrMoved if r has moved on
-// since the snapshot.
+// stored, or 0 if that is nil. The rack counts as joined afterwards. If the sleds were in the
+// middle of a change, a new epoch for the adopted members ends it. Apply returns ErrMoved if r has
+// changed since the snapshot.
 func (a *Adoption) Apply(r *Record, generation uint64) (bool, error) {
 	if b := a.base; r.ID != b.ID || r.RackID != b.RackID || r.Turn != b.Turn || r.Epoch != b.Epoch || r.committedEpoch() != b.committedEpoch() ||
 		r.Accepted != b.Accepted || r.Resetting != b.Resetting || len(r.Sleds) != len(b.Sleds) {
@@ -299,12 +299,12 @@ func (c recommit) Headers() map[string]string {
 // Commits returns the requests that make the adopted epoch the last committed one on every sled
 // that holds a share of it, or has committed a higher one. They are sent after Apply's result is
 // stored.
-func (a *Adoption) Commits() (asks []SledRequest) {
+func (a *Adoption) Commits() (requests []SledRequest) {
 	holders := a.holders(a.config)
 	for _, s := range a.states() {
 		if last := epochOrZero(s.Identity.CommittedEpoch); last > a.config.Epoch || last < a.config.Epoch && slices.Contains(holders, s) {
-			asks = append(asks, SledRequest{s.Identity.Baseboard, wire.SledCommit, recommit{quorum.Commit{RackID: a.own.RackID, Epoch: a.config.Epoch}, last}})
+			requests = append(requests, SledRequest{s.Identity.Baseboard, wire.SledCommit, recommit{quorum.Commit{RackID: a.own.RackID, Epoch: a.config.Epoch}, last}})
 		}
 	}
-	return asks
+	return requests
 }

@@ -39,9 +39,9 @@ func (r *Record) aheadBy(id *wire.Identity) string {
 	return ""
 }
 
-// Behind returns a RecordBehind error if any of the identities in answers is ahead of r.
-func (r *Record) Behind(answers []SledReply) error {
-	for _, a := range answers {
+// Behind returns a RecordBehind error if any of the identities in replies is ahead of r.
+func (r *Record) Behind(replies []SledReply) error {
+	for _, a := range replies {
 		if a.Identity == nil {
 			continue
 		}

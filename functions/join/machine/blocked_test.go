@@ -21,10 +21,11 @@ var faults = []func(*modelSled){
 
 func alwaysFail(op string) func(*modelSled) { return func(s *modelSled) { s.broken[op] = 1 << 30 } }
 
-// Whatever has happened and whatever faults stay: a rack gets to its end, or its status says what keeps it from there.
-func TestMachine_Property_ARackThatStandsStillSaysWhy(t *testing.T) {
+// After any events, and with any permanent faults, a rack reaches its final state or its status
+// names the cause.
+func TestMachine_Property_BlockedRackReportsTheCause(t *testing.T) {
 	t.Parallel()
-	stood := map[State]int{}
+	blocked := map[State]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		c := profiles[rapid.IntRange(0, len(profiles)-1).Draw(rt, "profile")].chaos
 		c.runRandomEvents(rt)
@@ -32,7 +33,7 @@ func TestMachine_Property_ARackThatStandsStillSaysWhy(t *testing.T) {
 			s := c.sleds[b]
 			s.silent, s.broken = false, map[string]int{}
 			faults[rapid.IntRange(0, len(faults)-1).Draw(rt, "fault")](s)
-			c.recordLoss(b) // it may be
+			c.recordLoss(b) // the fault may be a wipe
 		}
 		c.rounds, c.inFlight = map[int]*round{}, nil
 		if !c.rec.Exists() {
@@ -50,10 +51,10 @@ func TestMachine_Property_ARackThatStandsStillSaysWhy(t *testing.T) {
 		if !c.rec.Resetting && slices.Contains([]State{AwaitingCompletion, Completed, Initialized}, c.rec.State) {
 			return
 		}
-		stood[c.rec.State]++
+		blocked[c.rec.State]++
 		if silent > 0 {
-			rt.Fatalf("it stands still and does not say why in %d of %d looks: %s", silent, last, encodeRecord(c.rec))
+			rt.Fatalf("the rack is blocked without a reported cause in %d of %d steps: %s", silent, last, encodeRecord(c.rec))
 		}
 	})
-	t.Logf("stood in %v", stood)
+	t.Logf("blocked in %v", blocked)
 }

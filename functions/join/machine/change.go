@@ -12,14 +12,6 @@ import (
 // memory Record.State holds the progress of the change. In the stored record and in the status, the
 // rack remains in its final state and the change has a separate state.
 //
-// The member sleds (servers) hold shares of a rack secret. A membership change has one sled, the
-// coordinator, distribute new shares, and each such distribution is an epoch. Record.Peers lists
-// the desired members.
-//
-// Network configs are numbered by generation. Record.Accepted is the desired generation, and
-// Record.Written the last that every sled has written. A config on trial is applied provisionally,
-// and is rolled back unless the operator confirms it in time.
-//
 // Copies of a record share the slices and the Trial, so replace them instead of modifying them.
 type Change struct {
 	Kind  string `json:"kind"`  // wire.ChangeMembers or wire.ChangeNetwork
@@ -29,8 +21,8 @@ type Change struct {
 	Holders []wire.Baseboard `json:"holders,omitzero"` // sleds given a key share in the last committed epoch
 	Bound   bool             `json:"bound,omitzero"`   // this change committed an epoch and can no longer be canceled
 	Reshare bool             `json:"reshare,omitzero"` // the change deals new shares on purpose, so it is not canceled if the members stay
-	// Sleds that acked a request to start their agent (workload) after this change committed an
-	// epoch. Earlier acks do not count, because the sled may have lost its data since.
+	// Sleds that acked a request to start their agent after this change committed an epoch. Earlier
+	// acks do not count, because the sled may have lost its data since.
 	Started []wire.Baseboard `json:"started,omitzero"`
 
 	Trial *Trial `json:"trial,omitzero"` // set while a network config awaits the operator's confirmation
@@ -119,7 +111,7 @@ func (r *Record) applyRequest(now time.Time, request func(*Record) (bool, error)
 }
 
 // beginChange starts a change, replacing any change in progress. It increments Turn, so that
-// Absorb, which applies the sleds' replies, discards replies to requests that were sent before.
+// ApplyReplies discards replies to requests that were sent before.
 func (r *Record) beginChange(c Change, state State) {
 	r.Change, r.State, r.Network, r.Problems = &c, state, nil, nil
 	r.Turn++
@@ -128,7 +120,6 @@ func (r *Record) beginChange(c Change, state State) {
 // endChange ends the change and stores its outcome in r.LastChange. A membership change that ends
 // with the original members counts as canceled, unless that was its purpose.
 func (r *Record) endChange(outcome string, now time.Time) {
-	// InForce is the generation on trial, if any, and otherwise r.Accepted.
 	last := &wire.RackChanged{Kind: r.Change.Kind, Outcome: outcome, Generation: r.CurrentGeneration(), Time: now.UTC()}
 	if r.isChanging(wire.ChangeMembers) {
 		last.Added, last.Removed = subtract(r.Peers, r.Change.Former), subtract(r.Change.Former, r.Peers)
@@ -143,30 +134,30 @@ func (r *Record) endChange(outcome string, now time.Time) {
 // state, with adjustments. A peer that was removed earlier must erase its old state before anything
 // else happens. unchangedFor is how long the record has been unchanged.
 func (r *Record) planChange(unchangedFor time.Duration) []SledRequest {
-	asks := r.planState(unchangedFor)
+	requests := r.planState(unchangedFor)
 	switch rejoining := r.rejoiningPeers(); {
 	case len(rejoining) > 0:
-		return r.Dismiss(rejoining) // requests to erase their state
-	// The coordinator has accepted the epoch (Told), but does not report whose old shares it is
-	// waiting for. Probe the other holders of old shares to find the unreachable ones.
+		return r.Dismiss(rejoining)
+	// The coordinator has accepted the epoch, but does not report whose old shares it is waiting
+	// for. Probe the other holders of old shares to find the unreachable ones.
 	case r.State == Reconfiguring && r.Told && r.shouldProbeMembers(unchangedFor):
-		return append(asks, Each(subtract(r.Holders(), []wire.Baseboard{*r.Coordinator}), wire.SledIdentity, nil)...)
-	// the new members have committed, so removed sleds (Expunged) may erase their shares
+		return append(requests, Each(subtract(r.Holders(), []wire.Baseboard{*r.Coordinator}), wire.SledIdentity, nil)...)
+	// The new members have committed, so removed sleds may erase their shares.
 	case r.State == StartingAgents:
-		return append(asks, r.Dismiss(r.Expunged)...)
+		return append(requests, r.Dismiss(r.Expunged)...)
 	case r.trial() != nil: // add the trial's deadline and the generation to roll back to
-		for i, a := range asks {
-			asks[i].Body = OnTrial{a.Body.(wire.SledNetworkConfig), wire.RackNetwork{Generation: r.Accepted}, *r.trial()}
+		for i, a := range requests {
+			requests[i].Body = OnTrial{a.Body.(wire.SledNetworkConfig), wire.RackNetwork{Generation: r.Accepted}, *r.trial()}
 		}
 	}
-	return asks
+	return requests
 }
 
 // applyChangeNetworkReplies records in r.Network which peers wrote the network config, the last
 // step of every change. Once all have, the change ends or, if the config is on trial, waits for
 // confirmation.
-func (r *Record) applyChangeNetworkReplies(answers []SledReply, now time.Time) {
-	for _, a := range answers {
+func (r *Record) applyChangeNetworkReplies(replies []SledReply, now time.Time) {
+	for _, a := range replies {
 		switch from := []wire.Baseboard{a.From}; {
 		case a.Err == nil:
 			r.Network = intersect(r.Peers, union(r.Network, from))

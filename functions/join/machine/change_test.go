@@ -14,16 +14,16 @@ import (
 )
 
 var changeInvariants = []invariant{
-	{"a rack that has joined stays so", func(_ *history, before, after *Record) string {
+	{"a joined rack stays joined", func(_ *history, before, after *Record) string {
 		if after.VisibleState() != before.VisibleState() || after.Completed != before.Completed || after.ID != before.ID || after.RackID != before.RackID {
-			return "it is another"
+			return "its identity or visible state changed"
 		}
 		return ""
 	}},
-	{"a subnet is never given twice", func(l *history, before, after *Record) string {
+	{"a subnet is never allocated twice", func(l *history, before, after *Record) string {
 		for _, s := range slices.Concat(before.Sleds, after.Sleds) {
 			if id := l.subnets[s.Subnet]; id != "" && id != s.ID {
-				return s.Subnet.Net + " was another's"
+				return s.Subnet.Net + " belonged to another sled"
 			}
 			l.subnets[s.Subnet] = s.ID
 		}
@@ -46,12 +46,12 @@ type joinedChaos struct {
 }
 
 func joinedSimulation(t failer, kind string, members int, all ...wire.Baseboard) *simulation {
-	w := newSimulation(t, all...)
-	_, _, _ = w.begin(w.stage(kind, &wire.JoinRequest{TrustQuorumPeers: all[:members], RackNetworkConfig: configNumber(1)}))
-	_, _, _ = w.complete()
-	for w.step(1) {
+	sim := newSimulation(t, all...)
+	_, _, _ = sim.begin(sim.stage(kind, &wire.JoinRequest{TrustQuorumPeers: all[:members], RackNetworkConfig: configNumber(1)}))
+	_, _, _ = sim.complete()
+	for sim.step(1) {
 	}
-	return w
+	return sim
 }
 
 func (l *joinedChaos) operate() {
@@ -98,23 +98,24 @@ func (l *joinedChaos) checkSleds() {
 	for b, s := range l.sleds {
 		newest = max(newest, s.committed)
 		if g := s.generation; g != 0 && !l.confirmed[g] && !l.now.Before(l.ends[g]) {
-			l.t.Fatalf("a config that was not confirmed is nowhere after its time: %s has %d", b, g)
+			l.t.Fatalf("an unconfirmed config outlived its trial: %s has %d", b, g)
 		}
 	}
 	if newest != l.rec.committedEpoch() && newest != lastCommitted(l.rec) {
-		l.t.Fatalf("no epoch is committed whose secret would not be carried on: %d", newest)
+		l.t.Fatalf("the secret of a committed epoch would not be preserved: %d", newest)
 	}
 	for _, epoch := range []uint64{lastCommitted(l.rec), newest} {
 		members := l.deals[epochOf{l.rec.RackID, epoch}][0].Baseboards()
 		for b, s := range l.sleds {
 			if has, is := s.configs[epoch] != nil, slices.Contains(members, b); has && !is || is && !has && l.wiped[b] == 0 && s.committed < epoch {
-				l.t.Fatalf("every member has its share, and nobody else: %s of epoch %d\n%s", b, epoch, encodeRecord(l.rec))
+				l.t.Fatalf("exactly the members must hold shares: %s of epoch %d\n%s", b, epoch, encodeRecord(l.rec))
 			}
 		}
 	}
 }
 
-// Operators change members and networks while sleds and drivers stop and come back, and messages are lost, late and repeated.
+// Operators change members and network configs while sleds and drivers stop and restart, and
+// messages are lost, delayed and duplicated.
 func TestChange_Property_RandomInterleavings(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
@@ -125,7 +126,7 @@ func TestChange_Property_RandomInterleavings(t *testing.T) {
 		for range 200 {
 			l.checkSleds()
 			if err := l.rec.Behind(l.identities()); err != nil {
-				rt.Fatalf("only a restore leaves a record behind: %v\n%s", err, encodeRecord(l.rec))
+				rt.Fatalf("the record is behind its sleds without a restore: %v\n%s", err, encodeRecord(l.rec))
 			}
 			switch n := rapid.IntRange(0, 9).Draw(rt, "whose"); {
 			case n >= 8:
@@ -150,39 +151,39 @@ func TestChange_Property_RandomInterleavings(t *testing.T) {
 			seen[name] += n
 		}
 		if c := Describe("r1", l.rec).Change; c != nil && (len(l.wiped) == 0 || len(c.Problems) == 0) {
-			rt.Fatalf("when faults stop a change ends, or says which loss holds it up: %s", encodeRecord(l.rec))
+			rt.Fatalf("after the faults stopped, the change neither ended nor reported a lost store: %s", encodeRecord(l.rec))
 		} else if c != nil {
 			return
 		}
 		for _, b := range l.all {
 			s := l.sleds[b]
 			l.announce(s)
-			whole := s.started != nil && s.committed == l.rec.Epoch && s.generation == l.rec.Accepted
-			if is := slices.Contains(l.rec.Members(), b); is && !whole && l.wiped[b] == 0 || !is && !s.clean() {
-				rt.Fatalf("in the end members have everything and others nothing: %+v\n%s", s, encodeRecord(l.rec))
+			intact := s.started != nil && s.committed == l.rec.Epoch && s.generation == l.rec.Accepted
+			if is := slices.Contains(l.rec.Members(), b); is && !intact && l.wiped[b] == 0 || !is && !s.clean() {
+				rt.Fatalf("a member is incomplete, or a non-member still has rack state: %+v\n%s", s, encodeRecord(l.rec))
 			}
 		}
 	})
-	t.Logf("came by %v", seen)
+	t.Logf("coverage: %v", seen)
 }
 
 func TestMembers_UntilNoSubnetIsLeft(t *testing.T) {
 	all := sledsNamed("a,b,c,d,e")
-	w := joinedSimulation(t, ByJoin, 3, all...)
-	w.rec.Subnets = 254
+	sim := joinedSimulation(t, ByJoin, 3, all...)
+	sim.rec.Subnets = 254
 	for i, x := range []struct {
 		n    int
 		want string
 	}{{5, "NoSubnetLeft"}, {4, "<nil>"}, {3, "<nil>"}, {4, "NoSubnetLeft"}} {
-		_, err := w.members(all[:x.n])()
+		_, err := sim.members(all[:x.n])()
 		got := fmt.Sprint(err)
 		if err != nil {
 			got = code(err)
 		}
-		for w.step(1) {
+		for sim.step(1) {
 		}
-		if got != x.want || w.rec.State != Completed {
-			t.Fatalf("request %d: %s, and the rack is %s", i, got, w.rec.State)
+		if got != x.want || sim.rec.State != Completed {
+			t.Fatalf("request %d: %s, and the rack is %s", i, got, sim.rec.State)
 		}
 	}
 }

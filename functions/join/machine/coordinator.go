@@ -9,27 +9,24 @@ import (
 	"muster/wire"
 )
 
-// This file chooses, monitors and replaces the coordinator: the sled (server) that generates a
-// rack's secret and sends each peer (desired member) a Shamir share of it. Every such attempt has a
-// new number, its epoch. The coordinator reports a quorum configuration, which lists the members
-// and the digests of their shares. Once all peers have stored (prepared) their shares, the epoch is
-// committed, which makes it final. A Record is the stored progress of one rack.
+// This file chooses, monitors and replaces the coordinator. Every attempt to distribute shares has
+// a new epoch. The coordinator reports a quorum configuration, and the epoch is committed once all
+// peers have prepared it.
 
 // chooseCoordinator starts the next epoch, given the peers' replies to identity requests. Of the
 // eligible peers that replied, it picks the one with the fewest failures as coordinator; ties go to
-// the lowest baseboard (part and serial number). The previous coordinator is picked only if no other
-// peer is eligible. If no epoch can start, it returns the problems that the replies show, if any.
+// the lowest baseboard. The previous coordinator is picked only if no other peer is eligible. If no
+// epoch can start, it returns the problems that the replies show, if any.
 //
 // No epoch starts while a peer belongs to another rack. That epoch could never finish, and it would
 // tie the remaining peers to this rack. Nor does one start while a peer is ahead of the record.
-func (r *Record) chooseCoordinator(answers []SledReply) (problems []sledProblem) {
+func (r *Record) chooseCoordinator(replies []SledReply) (problems []sledProblem) {
 	var eligible, ineligible, responded []wire.Baseboard
 	epoch := r.Epoch
-	for _, a := range answers {
+	for _, a := range replies {
 		if !a.Silent {
 			responded = append(responded, a.From)
 		}
-		// Others.First names another rack that has a prior claim on the sled.
 		if a.Others.First != "" && (a.Identity == nil || a.Identity.RackID == nil) {
 			problems = append(problems, claimedProblem(a))
 			continue
@@ -72,11 +69,11 @@ func (r *Record) chooseCoordinator(answers []SledReply) (problems []sledProblem)
 	}
 	chosen := slices.MinFunc(eligible, func(a, b wire.Baseboard) int { return cmp.Or(r.failureCount(a)-r.failureCount(b), a.Compare(b)) })
 	r.Coordinator, r.Epoch = &chosen, epoch+1
-	// Clear the previous epoch's progress. Told means that the coordinator has accepted the epoch.
+	// Clear the previous epoch's progress.
 	r.Told, r.SilentSince, r.Config, r.Acked, r.Committed = false, nil, nil, nil, nil
 	r.State = Reconfiguring
 	r.Unseen = subtract(union(r.Unseen, subtract(r.Peers, r.Known)), responded)
-	r.Known = union(r.Known, r.Peers) // every sled that was ever a peer; a reset of the rack must contact them
+	r.Known = union(r.Known, r.Peers) // a reset of the rack must contact every sled that was ever a peer
 	return nil
 }
 
@@ -89,14 +86,14 @@ func (r *Record) inOtherRack(id *wire.Identity) bool {
 // coordinator rejects the epoch, replies that it is not coordinating it, or has timed out. It
 // returns a problem if the coordinator's status is invalid. age is how long the record has been
 // unchanged.
-func (r *Record) applyCoordinatorReply(answers []SledReply, now time.Time, age time.Duration) (problems []sledProblem) {
-	for _, a := range answers {
+func (r *Record) applyCoordinatorReply(replies []SledReply, now time.Time, age time.Duration) (problems []sledProblem) {
+	for _, a := range replies {
 		if r.Coordinator == nil || a.From != *r.Coordinator || a.Op == wire.SledIdentity {
 			continue
 		}
 		usable, problem := true, ""
 		switch {
-		// No reply (Silent) or a timeout: a slow coordinator may be done by the next poll.
+		// A slow coordinator may be done by the next poll.
 		case a.Silent, a.Err != nil && a.Err.Code == wire.DeadlineExceeded:
 			usable = false
 		case a.Err != nil && a.Op == wire.SledCoordinatorStatus && a.Err.Code == wire.NotCoordinator,
@@ -108,7 +105,7 @@ func (r *Record) applyCoordinatorReply(answers []SledReply, now time.Time, age t
 			usable = a.Err.Code.Retryable() // a retryable error shows that the coordinator is alive
 			problem = clipError(a.Err)
 		case a.Op == wire.SledReconfigure:
-			r.Told = true // the coordinator accepted the epoch
+			r.Told = true
 		case a.Op == wire.SledCoordinatorStatus:
 			if problem = r.applyCoordinatorStatus(a.Status); problem != "" {
 				problems = append(problems, sledProblem{a.From, problem})

@@ -10,27 +10,27 @@ import (
 	"muster/wire"
 )
 
-// This file adds to a rack's status what only the sleds can tell: whether they are running, hold
+// This file adds to a rack's status what only the sleds can report: whether they are running, hold
 // their shares and agree with the record.
 
 // Observe compares the record r, from which s was built, with the sleds' replies to identity
-// requests. A sled without an entry in answers is not judged.
-func (s *Status) Observe(r *Record, answers []SledReply) {
-	if err := r.Behind(answers); err != nil {
+// requests. A sled without an entry in replies is not evaluated.
+func (s *Status) Observe(r *Record, replies []SledReply) {
+	if err := r.Behind(replies); err != nil {
 		s.Message = wire.AsError(err).Message + "; to catch up: muster join adopt " + s.Rack
 		return // any other conclusion would rest on the outdated record
 	}
 	if r.committedEpoch() == 0 || r.Resetting {
 		return
 	}
-	if id := r.successor(answers); id != "" {
+	if id := r.successor(replies); id != "" {
 		s.Message = "the sleds have left this rack for another, as after a restore of an older backup; to give that rack this name: muster join adopt " + s.Rack + " --rack-id " + id
 		return
 	}
-	holders := r.classifyHolders(answers)
+	holders := r.classifyHolders(replies)
 	s.MarkLost(r, holders.lost)
 	s.Message = cmp.Or(s.Message, holders.unavailable(s.Rack))
-	for _, a := range answers {
+	for _, a := range replies {
 		switch id := a.Identity; {
 		case id == nil && r.Joined() && slices.Contains(subtract(r.Peers, r.committedMembers()), a.From):
 			s.explain(a.From, "does not respond; start its muster sled, or send muster join members again with the right list, or with the previous one to cancel")
@@ -54,10 +54,10 @@ func (s *Status) Observe(r *Record, answers []SledReply) {
 }
 
 // successor returns the ID of a rack that members have joined after this one was dissolved, or "".
-func (r *Record) successor(answers []SledReply) string {
-	for _, a := range answers {
+func (r *Record) successor(replies []SledReply) string {
+	for _, a := range replies {
 		// The ID comes from the sled and must be safe to paste into a shell.
-		if id := a.Identity; id != nil && r.inOtherRack(id) && id.CommittedEpoch != nil && wire.ValidName(*id.RackID) && r.dissolved(answers) {
+		if id := a.Identity; id != nil && r.inOtherRack(id) && id.CommittedEpoch != nil && wire.ValidName(*id.RackID) && r.dissolved(replies) {
 			return *id.RackID
 		}
 	}

@@ -6,11 +6,10 @@ import (
 	"muster/wire"
 )
 
-// Hive is an entry in a rack's stored [Record]: a managed host that runs on one of the rack's sleds
-// (servers). Package join labels each such hive with its rack and sled, so that operators can
-// select hives by those labels. The entry is stored before the labels are set, and is deleted only
-// after they are removed. The hive to unlabel is thus known even if its sled has become
-// unreachable.
+// Hive is the entry in a [Record] for a hive that runs on one of the rack's sleds. Package join
+// labels each such hive with its rack and sled, so that operators can select hives by those labels.
+// The entry is stored before the labels are set, and is deleted only after they are removed. The
+// hive to unlabel is thus known even if its sled has become unreachable.
 type Hive struct {
 	Name     string         `json:"name"`
 	Sled     wire.Baseboard `json:"sled"`

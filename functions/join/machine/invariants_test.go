@@ -12,9 +12,7 @@ import (
 	"muster/wire"
 )
 
-// history records the events of a simulation, against which the invariants are checked. An epoch is
-// one distribution of key shares: a coordinating sled deals them, and every sled prepares (stores)
-// and then commits its share.
+// history records the events of a simulation, against which the invariants are checked.
 type history struct {
 	writes     int
 	losses     int                                 // how often any sled was wiped
@@ -47,28 +45,28 @@ func newHistory() history {
 
 type invariant struct {
 	name  string
-	check func(l *history, before, after *Record) string
+	check func(h *history, before, after *Record) string
 }
 
 // invariants must hold between consecutive versions of a rack's record. Each check describes the
 // violation, or returns "". The first four also apply after the join.
 var invariants = []invariant{
-	{"one configuration per rack and epoch", func(l *history, before, after *Record) string {
+	{"one configuration per rack and epoch", func(h *history, before, after *Record) string {
 		if before.Config != nil && after.Config != nil && before.Config.Epoch == after.Config.Epoch && !before.Config.Equal(*after.Config) {
 			return fmt.Sprintf("the configuration of epoch %d changed", after.Config.Epoch)
 		}
 		if c := after.Config; c != nil {
 			if c.Epoch != after.Epoch || c.RackID != after.RackID || c.Coordinator != *after.Coordinator || !slices.Equal(c.Baseboards(), after.Peers) {
-				return "the configuration is not the record's"
+				return "the configuration does not match the record"
 			}
-			deals := l.deals[epochOf{c.RackID, c.Epoch}]
+			deals := h.deals[epochOf{c.RackID, c.Epoch}]
 			if !slices.ContainsFunc(deals, func(d *quorum.Configuration) bool { return d.Equal(*c) }) {
-				return "nobody made this configuration"
+				return "no coordinator created this configuration"
 			}
 		}
 		return ""
 	}},
-	{"epochs only rise", func(_ *history, before, after *Record) string {
+	{"epochs only increase", func(_ *history, before, after *Record) string {
 		if after.Epoch < before.Epoch || lastCommitted(after) < lastCommitted(before) || lastCommitted(after) > after.Epoch {
 			return fmt.Sprintf("from %d (committed %d) to %d (%d)", before.Epoch, lastCommitted(before), after.Epoch, lastCommitted(after))
 		}
@@ -77,45 +75,45 @@ var invariants = []invariant{
 		}
 		return ""
 	}},
-	{"generations only rise", func(_ *history, before, after *Record) string {
+	{"generations only increase", func(_ *history, before, after *Record) string {
 		if after.Accepted < before.Accepted || after.Written < before.Written || after.Written > after.Accepted {
 			return fmt.Sprintf("from %d (written %d) to %d (%d)", before.Accepted, before.Written, after.Accepted, after.Written)
 		}
 		return ""
 	}},
-	{"members only by commit", func(l *history, _, after *Record) string {
+	{"members only by commit", func(h *history, _, after *Record) string {
 		at := epochOf{after.RackID, after.Epoch}
 		for _, b := range after.Committed {
-			if !slices.Contains(l.commits[at], b) {
+			if !slices.Contains(h.commits[at], b) {
 				return b.String() + " shows as committed and is not"
 			}
 		}
 		for _, b := range after.Acked {
-			if !slices.Contains(l.acks[at], b) {
+			if !slices.Contains(h.acks[at], b) {
 				return b.String() + " shows as prepared and is not"
 			}
 		}
 		return ""
 	}},
-	{"a superseded epoch has been committed by threshold + tolerance", func(l *history, before, after *Record) string {
+	{"a superseded epoch has been committed by threshold + tolerance", func(h *history, before, after *Record) string {
 		if lastCommitted(after) == lastCommitted(before) {
 			return ""
 		}
-		c := l.deals[epochOf{after.RackID, lastCommitted(after)}]
-		if n := len(l.commits[epochOf{after.RackID, lastCommitted(after)}]); n < c[0].Threshold+quorum.Tolerance(len(c[0].Members)) {
+		c := h.deals[epochOf{after.RackID, lastCommitted(after)}]
+		if n := len(h.commits[epochOf{after.RackID, lastCommitted(after)}]); n < c[0].Threshold+quorum.Tolerance(len(c[0].Members)) {
 			return fmt.Sprintf("by %d only", n)
 		}
 		return ""
 	}},
 	{"sealed after complete", func(_ *history, before, after *Record) string {
 		if before.Sealed && (!after.Sealed || after.Accepted != before.Accepted || after.RackSubnet != before.RackSubnet) {
-			return "a sealed join took another config"
+			return "a sealed join accepted another config"
 		}
 		if len(before.Sleds) > 0 && !slices.Equal(after.Peers, before.Peers) {
 			return "a start request changed the sleds after all had committed"
 		}
 		if before.Completed != nil && (after.Completed == nil || *after.Completed != *before.Completed || after.State != Completed) {
-			return "what was completed changed"
+			return "the completed generation changed"
 		}
 		return ""
 	}},
@@ -147,7 +145,7 @@ var invariants = []invariant{
 		}
 		return ""
 	}},
-	{"a state has what belongs to it", func(_ *history, _, after *Record) string {
+	{"each state has its required fields", func(_ *history, _, after *Record) string {
 		switch after.State {
 		case Requested, Starting, InvalidMembershipSize, Failed, Uninitialized:
 		case AwaitingConfirmation:
@@ -166,7 +164,7 @@ var invariants = []invariant{
 			}
 		case StartingAgents, ConfiguringNetwork, AwaitingCompletion, Completed, Initialized:
 			if after.State == ConfiguringNetwork && len(after.Network) == len(after.Peers) {
-				return "nobody is missing: a replica of an older version would ask nobody, and leave the rack"
+				return "no sled is pending: an older replica would send no request and drop the work item"
 			}
 			if len(after.Sleds) != len(after.Peers) || len(after.Committed) != len(after.Peers) || lastCommitted(after) != after.Epoch {
 				return "not all have committed"
@@ -181,49 +179,49 @@ var invariants = []invariant{
 			return "the accepted config is not written"
 		}
 		if (after.State == Initialized) && after.Kind != ByInitialize || (after.State == AwaitingCompletion || after.State == Completed) && after.Kind != ByJoin {
-			return "the end of the other kind"
+			return "the final state of the other kind of request"
 		}
 		return ""
 	}},
 	{"every sled that was asked to join is known for reset, unless it never responded", func(_ *history, before, after *Record) string {
 		if len(subtract(subtract(before.Known, subtract(before.Unseen, before.Acked)), after.Known)) > 0 || after.State != Requested && after.State != Starting && after.Epoch > 0 &&
 			after.State != InvalidMembershipSize && after.State != Failed && len(subtract(after.Peers, after.Known)) > 0 {
-			return "known are " + names(after.Known)
+			return "the known sleds are " + names(after.Known)
 		}
 		return ""
 	}},
-	{"a rack stays what it is", func(_ *history, before, after *Record) string {
+	{"a rack keeps its IDs and its final state", func(_ *history, before, after *Record) string {
 		if before.Exists() && (after.ID != before.ID || after.RackID != before.RackID || after.Kind != before.Kind) {
-			return "its ids changed"
+			return "the IDs changed"
 		}
 		if before.State == Failed && after.State != Failed || before.State == Initialized && after.State != Initialized {
-			return "it left its end"
+			return "the rack left its final state"
 		}
 		return ""
 	}},
 }
 
 // recordLoss records that a sled was wiped.
-func (l *history) recordLoss(b wire.Baseboard) {
-	l.losses++
-	l.wiped[b] = l.losses
+func (h *history) recordLoss(b wire.Baseboard) {
+	h.losses++
+	h.wiped[b] = h.losses
 }
 
 // checkNoLostSled verifies that a join did not finish with a sled that was wiped before the final
 // round r began.
-func (w *simulation) checkNoLostSled(r *round) {
-	w.t.Helper()
-	if r.base.State != ConfiguringNetwork || r.base.Joined() || w.restored {
+func (sim *simulation) checkNoLostSled(r *round) {
+	sim.t.Helper()
+	if r.base.State != ConfiguringNetwork || r.base.Joined() || sim.restored {
 		return
 	}
-	for _, b := range w.rec.Peers {
-		if at := w.wiped[b]; at == 0 || at > r.losses || w.sleds[b].committed == w.rec.Epoch {
+	for _, b := range sim.rec.Peers {
+		if at := sim.wiped[b]; at == 0 || at > r.losses || sim.sleds[b].committed == sim.rec.Epoch {
 			continue
 		}
-		if w.rec.State != ConfiguringNetwork && w.rec.State != Failed {
-			w.t.Fatalf("no rack is done over a lost store: %s had lost its own\n%s", b, encodeRecord(w.rec))
+		if sim.rec.State != ConfiguringNetwork && sim.rec.State != Failed {
+			sim.t.Fatalf("the join finished although %s had lost its store\n%s", b, encodeRecord(sim.rec))
 		}
-		w.seen["a lost store held it up"]++
+		sim.seen["blocked by a lost store"]++
 	}
 }
 
@@ -236,91 +234,91 @@ func lastCommitted(r *Record) uint64 {
 
 // checkWrite checks a write against the invariants, and verifies that the record survives a round
 // trip and has a status.
-func (w *simulation) checkWrite(before, after *Record, encoded string) {
-	w.t.Helper()
-	w.writes++
-	w.seen[string(after.State)]++
+func (sim *simulation) checkWrite(before, after *Record, encoded string) {
+	sim.t.Helper()
+	sim.writes++
+	sim.seen[string(after.State)]++
 	if lastCommitted(after) > lastCommitted(before) && after.State == Requested {
-		w.seen["an epoch followed one that was being committed"]++
+		sim.seen["an epoch followed one that was being committed"]++
 	}
 	if after.State == Starting && (before.State == Reconfiguring || before.State == Preparing) {
-		w.seen["another took over"]++
+		sim.seen["coordinator replaced"]++
 	}
 	applicable := invariants
 	switch {
-	case w.restored: // the record has lost part of the history
+	case sim.restored: // the record has lost part of the history
 		applicable = nil
-	case w.rescued:
+	case sim.rescued:
 		applicable = slices.Concat(invariants[:2], invariants[3:4], changeInvariants[1:])
 	case before.Joined():
 		applicable = slices.Concat(invariants[:4], changeInvariants)
 	}
 	for _, i := range applicable {
-		if wrong := i.check(&w.history, before, after); wrong != "" {
-			w.t.Fatalf("%s: %s\nwas %s\nis  %s", i.name, wrong, encodeRecord(before), encoded)
+		if wrong := i.check(&sim.history, before, after); wrong != "" {
+			sim.t.Fatalf("%s: %s\nwas %s\nis  %s", i.name, wrong, encodeRecord(before), encoded)
 		}
 	}
 	back, err := decodeRecord([]byte(encoded))
 	if err != nil || string(encodeRecord(back)) != encoded {
-		w.t.Fatalf("a record is not read as it was written: %v\n%s", err, encoded)
+		sim.t.Fatalf("the record does not survive a round trip: %v\n%s", err, encoded)
 	}
 	if _, err := json.Marshal(Describe("r1", after)); err != nil {
-		w.t.Fatalf("encode status: %v", err)
+		sim.t.Fatalf("encode status: %v", err)
 	}
 }
 
 // checkSent verifies that a request to a sled matches the stored record base and is not sent too
 // early.
-func (w *simulation) checkSent(base *Record, a SledRequest) {
-	w.t.Helper()
-	if w.restored {
+func (sim *simulation) checkSent(base *Record, a SledRequest) {
+	sim.t.Helper()
+	if sim.restored {
 		return
 	}
 	at := epochOf{base.RackID, base.Epoch}
 	switch b := a.Body.(type) {
 	case quorum.Reconfigure:
 		if b.Epoch != base.Epoch || !slices.Contains(base.Known, a.To) {
-			w.t.Fatalf("saved before sent: epoch %d", b.Epoch)
+			sim.t.Fatalf("epoch %d was sent before it was saved", b.Epoch)
 		}
 	case quorum.Commit:
-		if without := subtract(base.Config.Baseboards(), w.acks[at]); b.Epoch != base.Epoch || len(without) > 0 {
-			w.t.Fatalf("every member acks its prepare before the first commit: %s had not", names(without))
+		if without := subtract(base.Config.Baseboards(), sim.acks[at]); b.Epoch != base.Epoch || len(without) > 0 {
+			sim.t.Fatalf("every member acks its prepare before the first commit: %s had not", names(without))
 		}
-		if !w.fullyAcked[at] {
-			w.t.Fatalf("every member has all keys before the first commit: the coordinator never had the acks of all")
+		if !sim.fullyAcked[at] {
+			sim.t.Fatalf("every member has all keys before the first commit: the coordinator never had the acks of all")
 		}
 	case startRequest:
-		if without := subtract(base.Peers, w.commits[at]); len(without) > 0 {
-			w.t.Fatalf("every member commits before the first start: %s had not", names(without))
+		if without := subtract(base.Peers, sim.commits[at]); len(without) > 0 {
+			sim.t.Fatalf("every member commits before the first start: %s had not", names(without))
 		}
 		i := slices.IndexFunc(base.Sleds, func(s Sled) bool { return s.Baseboard == a.To })
 		if i < 0 || base.Sleds[i].ID != b.Body.ID || base.Sleds[i].Subnet != b.Body.Subnet || b.Body.RackID != base.RackID {
-			w.t.Fatalf("ids and subnets are fixed before the first start: sent %+v", b)
+			sim.t.Fatalf("ids and subnets are fixed before the first start: sent %+v", b)
 		}
 	}
 }
 
 // recordSuccess records a request that a sled executed successfully.
-func (w *simulation) recordSuccess(s *modelSled, body any) {
+func (sim *simulation) recordSuccess(s *modelSled, body any) {
 	switch b := body.(type) {
 	case quorum.Commit:
-		addSled(w.commits, epochOf{b.RackID, b.Epoch}, s.board)
+		addSled(sim.commits, epochOf{b.RackID, b.Epoch}, s.board)
 	case wire.SledNetworkConfig:
 		if s.generation != b.Generation {
-			w.t.Fatalf("%s took generation %d and has %d", s.board, b.Generation, s.generation)
+			sim.t.Fatalf("%s accepted generation %d and has %d", s.board, b.Generation, s.generation)
 		}
 	}
 }
 
-func (w *simulation) recordPrepare(b wire.Baseboard, c *quorum.Configuration) {
-	addSled(w.acks, epochOf{c.RackID, c.Epoch}, b)
+func (sim *simulation) recordPrepare(b wire.Baseboard, c *quorum.Configuration) {
+	addSled(sim.acks, epochOf{c.RackID, c.Epoch}, b)
 }
 
-func (w *simulation) recordDeal(c *quorum.Configuration) {
-	w.t.Helper()
+func (sim *simulation) recordDeal(c *quorum.Configuration) {
+	sim.t.Helper()
 	at := epochOf{c.RackID, c.Epoch}
-	if w.deals[at] = append(w.deals[at], c); len(w.deals[at]) > 1 && len(w.wiped) == 0 && !w.restored {
-		w.t.Fatalf("one configuration per rack and epoch: epoch %d was dealt twice", c.Epoch)
+	if sim.deals[at] = append(sim.deals[at], c); len(sim.deals[at]) > 1 && len(sim.wiped) == 0 && !sim.restored {
+		sim.t.Fatalf("one configuration per rack and epoch: epoch %d was dealt twice", c.Epoch)
 	}
 }
 
@@ -331,55 +329,55 @@ func addSled(m map[epochOf][]wire.Baseboard, at epochOf, b wire.Baseboard) {
 }
 
 // checkBegin verifies the result of a start or initialize request.
-func (w *simulation) checkBegin(before *Record, q *Request, out startResult, changed bool, err error) {
-	w.t.Helper()
-	w.countCode(err)
+func (sim *simulation) checkBegin(before *Record, q *Request, out startResult, changed bool, err error) {
+	sim.t.Helper()
+	sim.countCode(err)
 	if err != nil {
 		return
 	}
 	if before.Exists() && !changed && (out.ID != before.ID || out.Generation != before.Accepted) {
-		w.t.Fatalf("an equal start is the first one: %+v of %s", out, encodeRecord(before))
+		sim.t.Fatalf("a repeated start must return the first result: %+v of %s", out, encodeRecord(before))
 	}
-	if out.ID != w.rec.ID || out.Generation != w.rec.Accepted || w.configs[out.Generation] == nil ||
-		!rackconfig.Same(w.configs[out.Generation], q.Join.RackNetworkConfig) {
-		w.t.Fatalf("an accepted config is stored under its generation: %+v", out)
+	if out.ID != sim.rec.ID || out.Generation != sim.rec.Accepted || sim.configs[out.Generation] == nil ||
+		!rackconfig.Same(sim.configs[out.Generation], q.Join.RackNetworkConfig) {
+		sim.t.Fatalf("an accepted config is stored under its generation: %+v", out)
 	}
 	if before.Exists() && q.Config == 0 && out.Generation != before.Accepted {
-		w.t.Fatalf("a membership-only change keeps the generation: %d after %d", out.Generation, before.Accepted)
+		sim.t.Fatalf("a membership-only change keeps the generation: %d after %d", out.Generation, before.Accepted)
 	}
 }
 
 // checkComplete verifies the result of a complete request.
-func (w *simulation) checkComplete(before *Record, changed, done bool, generation uint64, err error) {
-	w.t.Helper()
-	w.countCode(err)
+func (sim *simulation) checkComplete(before *Record, changed, done bool, generation uint64, err error) {
+	sim.t.Helper()
+	sim.countCode(err)
 	if before.Exists() && before.Kind == ByJoin && !before.Resetting && !before.Joined() && before.State != Failed && before.Written != 0 && before.Accepted > before.Written {
 		if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.MultirackJoinPendingConfigUpdate {
-			w.t.Fatalf("an accepted config is either written or refused to complete: %v of %s", err, encodeRecord(before))
+			sim.t.Fatalf("complete must be refused while an accepted config is unwritten: %v of %s", err, encodeRecord(before))
 		}
 	}
 	if err != nil && changed {
-		w.t.Fatalf("a refused complete seals nothing")
+		sim.t.Fatalf("a refused complete request changed the record")
 	}
-	if !done || w.rec.Turn > 0 || w.restored {
+	if !done || sim.rec.Turn > 0 || sim.restored {
 		return
 	}
-	if w.rec.State != Completed || generation != w.rec.Accepted {
-		w.t.Fatalf("complete answered %d of %s", generation, encodeRecord(w.rec))
+	if sim.rec.State != Completed || generation != sim.rec.Accepted {
+		sim.t.Fatalf("complete returned %d of %s", generation, encodeRecord(sim.rec))
 	}
-	if w.rec.Resetting { // sleds are erasing their state, and a late share may still reach them
+	if sim.rec.Resetting { // sleds are erasing their state, and a late share may still reach them
 		return
 	}
-	for _, b := range w.rec.Peers {
-		s := w.sleds[b]
-		if w.wiped[b] == 0 && s.rackID == w.rec.RackID && (s.generation != generation || !rackconfig.Same(s.network, w.configs[generation])) {
-			w.t.Fatalf("complete answered %d and %s has %d", generation, b, s.generation)
+	for _, b := range sim.rec.Peers {
+		s := sim.sleds[b]
+		if sim.wiped[b] == 0 && s.rackID == sim.rec.RackID && (s.generation != generation || !rackconfig.Same(s.network, sim.configs[generation])) {
+			sim.t.Fatalf("complete returned %d and %s has %d", generation, b, s.generation)
 		}
 	}
 }
 
-func (w *simulation) countCode(err error) {
+func (sim *simulation) countCode(err error) {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
-		w.seen[string(e.Code)]++
+		sim.seen[string(e.Code)]++
 	}
 }

@@ -8,11 +8,7 @@ import (
 	"muster/wire"
 )
 
-// This file handles sleds (servers) that are unresponsive or have lost their store, the on-disk
-// state that holds their share of the rack's secret. The shares are versioned by epoch, and a
-// threshold number of them is needed to recover the secret. A Record is the stored state of a rack,
-// a Baseboard identifies a sled, and an Answer is a sled's reply to one request (Silent if none
-// came).
+// This file handles sleds that are unresponsive or have lost their store, and with it their share.
 
 // Intact reports whether the sled with the given identity still has its state: it belongs to this
 // rack, and has committed the rack's last committed epoch or a later one. r.LastCommitted must not
@@ -28,8 +24,8 @@ func (a SledReply) reportsLostState() bool {
 
 // updateLost updates r.Lost, the sleds that have lost their store, from the replies. A sled that
 // did not reply keeps its previous status.
-func (r *Record) updateLost(answers []SledReply) {
-	for _, a := range answers {
+func (r *Record) updateLost(replies []SledReply) {
+	for _, a := range replies {
 		if !a.Silent {
 			r.Lost = subtract(r.Lost, []wire.Baseboard{a.From})
 		}
@@ -43,16 +39,16 @@ func (r *Record) updateLost(answers []SledReply) {
 // them. It is long enough for a restarting sled to come back and report if it has lost its store.
 const silentSledTimeout = 20 * time.Second
 
-// canCompleteWithoutSilent reports whether a join (the setup of a rack) may skip the sleds that did
-// not reply when it sends the network config one last time, to verify that they still have it. That
-// requires that all sleds wrote the desired config earlier, that none has reported a lost store or
-// an error, and that the threshold plus a safety margin acked in this round of requests.
-func (r *Record) canCompleteWithoutSilent(answers []SledReply) bool {
-	if r.Written != r.Accepted { // config versions: the last that all sleds wrote, and the desired one
+// canCompleteWithoutSilent reports whether a join may skip the sleds that did not reply when it
+// sends the network config one last time, to verify that they still have it. That requires that all
+// sleds wrote the desired config earlier, that none has reported a lost store or an error, and that
+// the threshold plus a safety margin acked in this round of requests.
+func (r *Record) canCompleteWithoutSilent(replies []SledReply) bool {
+	if r.Written != r.Accepted {
 		return false
 	}
 	acked := 0
-	for _, a := range answers {
+	for _, a := range replies {
 		switch {
 		case a.Err == nil:
 			acked++

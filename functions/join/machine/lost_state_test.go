@@ -10,8 +10,9 @@ import (
 	"muster/wire"
 )
 
-// Three sleds, and any of them lose their stores at any step of the join, before or after its completion was asked for. In the end
-// the rack is completed with all of them whole, or it is not and says which one holds it up.
+// Any of three sleds lose their stores at any step of the join, before or after the complete
+// request. The rack must end completed with all sleds intact, or blocked with a status that names
+// the sled.
 func TestLoss_OfAnySledsAtAnyStep(t *testing.T) {
 	t.Parallel()
 	const steps = 12
@@ -19,102 +20,102 @@ func TestLoss_OfAnySledsAtAnyStep(t *testing.T) {
 	for at := range steps {
 		for who := 1; who < 1<<3; who++ {
 			for _, early := range []bool{true, false} {
-				w := simulationOf(t, "a", "b", "c")
-				w.join("a", "b", "c")
+				sim := simulationOf(t, "a", "b", "c")
+				sim.join("a", "b", "c")
 				if early {
-					_, _, _ = w.complete()
+					_, _, _ = sim.complete()
 				}
 				for range at {
-					w.step(1)
+					sim.step(1)
 				}
 				var lost []wire.Baseboard
-				for i, b := range w.boards() {
+				for i, b := range sim.boards() {
 					if who&(1<<i) != 0 {
-						w.sleds[b].wipe()
-						w.recordLoss(b)
+						sim.sleds[b].wipe()
+						sim.recordLoss(b)
 						lost = append(lost, b)
 					}
 				}
-				was := w.rec.State
+				was := sim.rec.State
 				for range 60 {
-					w.step(1)
-					w.now = w.now.Add(pollMax)
+					sim.step(1)
+					sim.now = sim.now.Add(pollMax)
 				}
-				if _, _, err := w.complete(); err != nil {
+				if _, _, err := sim.complete(); err != nil {
 					t.Fatal(err)
 				}
 				for range 60 {
-					w.step(1)
-					w.now = w.now.Add(pollMax)
+					sim.step(1)
+					sim.now = sim.now.Add(pollMax)
 				}
 				name := fmt.Sprintf("%s lost their stores in %s, completion asked for early %t", names(lost), was, early)
-				whole := !slices.ContainsFunc(w.rec.Peers, func(b wire.Baseboard) bool {
-					return w.sleds[b].committed != w.rec.Epoch || w.sleds[b].generation != w.rec.Accepted
+				intact := !slices.ContainsFunc(sim.rec.Peers, func(b wire.Baseboard) bool {
+					return sim.sleds[b].committed != sim.rec.Epoch || sim.sleds[b].generation != sim.rec.Accepted
 				})
 				switch {
 				case was == Completed: // before the loss
-				case w.rec.State == Completed && whole:
+				case sim.rec.State == Completed && intact:
 					healed++
-				case w.rec.State != Completed && slices.ContainsFunc(lost, func(b wire.Baseboard) bool { return hasProblem(w.rec.Problems, b) }):
+				case sim.rec.State != Completed && slices.ContainsFunc(lost, func(b wire.Baseboard) bool { return hasProblem(sim.rec.Problems, b) }):
 					stuck++
 				default:
-					t.Errorf("%s: whole %t\n%s", name, whole, encodeRecord(w.rec))
+					t.Errorf("%s: intact %t\n%s", name, intact, encodeRecord(sim.rec))
 				}
 			}
 		}
 	}
 	if healed == 0 || stuck == 0 {
-		t.Errorf("%d were healed and %d not: this proves less than it seems to", healed, stuck)
+		t.Errorf("%d racks recovered and %d were blocked: too few to cover both outcomes", healed, stuck)
 	}
 }
 
-// A sled that is away for long does not keep its rack from being completed, unless it said that it has lost something, or too few
-// others have what it takes.
-func TestComplete_WithoutASledThatIsAway(t *testing.T) {
+// A sled that is silent for long does not block completion, unless it has reported a lost store or
+// too few other sleds ack.
+func TestComplete_WithoutASilentSled(t *testing.T) {
 	for _, x := range []struct {
-		name, away, lost string // lost: before it went
+		name, away, lost string // lost: sleds that lost their store before going silent
 		age              time.Duration
 		want             State
 	}{
-		{"for a moment", "c", "", silentSledTimeout - 1, ConfiguringNetwork},
-		{"for long", "c", "", silentSledTimeout, Completed},
-		{"without its store", "c", "c", silentSledTimeout, ConfiguringNetwork},
-		{"with another", "b,c", "", silentSledTimeout, ConfiguringNetwork},
+		{"briefly silent", "c", "", silentSledTimeout - 1, ConfiguringNetwork},
+		{"silent past the timeout", "c", "", silentSledTimeout, Completed},
+		{"silent after losing its store", "c", "c", silentSledTimeout, ConfiguringNetwork},
+		{"two silent sleds", "b,c", "", silentSledTimeout, ConfiguringNetwork},
 	} {
-		w := simulationOf(t, "a", "b", "c")
-		w.join("a", "b", "c")
-		w.until(AwaitingCompletion)
-		if _, _, err := w.complete(); err != nil {
+		sim := simulationOf(t, "a", "b", "c")
+		sim.join("a", "b", "c")
+		sim.until(AwaitingCompletion)
+		if _, _, err := sim.complete(); err != nil {
 			t.Fatal(err)
 		}
-		r := w.rec.Clone()
-		look := func(silence bool, age time.Duration) {
-			var answers []SledReply
+		r := sim.rec.Clone()
+		round := func(silence bool, age time.Duration) {
+			var replies []SledReply
 			for _, a := range Plan(r, age) {
 				n := SledReply{From: a.To, Op: a.Op}
 				switch {
 				case silence && slices.Contains(sledsNamed(x.away), a.To):
 					n = Silent(a)
 				case x.lost == a.To.SerialNumber:
-					n.Err = wire.Errorf(wire.NotPrepared, "of no rack")
+					n.Err = wire.Errorf(wire.NotPrepared, "not in a rack")
 				}
-				answers = append(answers, n)
+				replies = append(replies, n)
 			}
-			ApplyReplies(r.Clone(), r, answers, w.now, nil, age)
+			ApplyReplies(r.Clone(), r, replies, sim.now, nil, age)
 		}
 		if x.lost != "" {
-			look(false, 0)
+			round(false, 0)
 		}
-		look(true, 0)
-		look(true, x.age)
+		round(true, 0)
+		round(true, x.age)
 		if r.State != x.want {
 			t.Errorf("%s: %s", x.name, encodeRecord(r))
 		}
 	}
 }
 
-// Of two racks that name a sled one has it, and both agree on which.
-func TestOthers_TwoRacksAgreeOnWhoHasASled(t *testing.T) {
+// If two racks list a sled, exactly one owns it, and both agree on which.
+func TestOtherRacks_AgreeOnTheOwnerOfASled(t *testing.T) {
 	b := sledNamed("a")
 	var racks []Rival
 	for i, r := range []*Record{
@@ -134,35 +135,37 @@ func TestOthers_TwoRacksAgreeOnWhoHasASled(t *testing.T) {
 		}
 	}
 	if got := findOtherRacks(racks[0], racks[1:], SledReply{From: sledNamed("b")}); got != (otherRacks{}) {
-		t.Errorf("of a sled that nobody names: %+v", got)
+		t.Errorf("for a sled that no rack lists: %+v", got)
 	}
 }
 
-// A sled that another rack names first is not taken, though it says that it is free, or nothing.
-func TestChoose_TakesNoSledOfAnother(t *testing.T) {
+// A rack does not take a sled that another rack listed first, even if the sled reports itself as
+// free or is silent.
+func TestChooseCoordinator_RespectsAPriorClaim(t *testing.T) {
 	for name, id := range map[string]*wire.Identity{"free": {}, "silent": nil} {
 		r := &Record{State: Starting, RackID: "r", Peers: sledsNamed("a,b,c")}
-		answers := []SledReply{{From: sledNamed("a"), Op: wire.SledIdentity, Identity: id, Others: otherRacks{First: "r9"}}}
+		replies := []SledReply{{From: sledNamed("a"), Op: wire.SledIdentity, Identity: id, Others: otherRacks{First: "r9"}}}
 		if id == nil {
-			answers[0].Silent, answers[0].Err = true, wire.Errorf(wire.Unavailable, "no answer")
+			replies[0].Silent, replies[0].Err = true, wire.Errorf(wire.Unavailable, "no answer")
 		}
 		for _, b := range sledsNamed("b,c") {
-			answers = append(answers, SledReply{From: b, Op: wire.SledIdentity, Identity: &wire.Identity{}})
+			replies = append(replies, SledReply{From: b, Op: wire.SledIdentity, Identity: &wire.Identity{}})
 		}
-		ApplyReplies(r.Clone(), r, answers, time.Time{}, nil, newProblemDelay)
+		ApplyReplies(r.Clone(), r, replies, time.Time{}, nil, newProblemDelay)
 		if r.State != Starting || len(r.Problems) != 1 || !strings.Contains(r.Problems[0].Problem, "rack r9") {
 			t.Errorf("%s: %s", name, encodeRecord(r))
 		}
 		own := "r"
-		answers[0] = SledReply{From: sledNamed("a"), Op: wire.SledIdentity, Identity: &wire.Identity{RackID: &own}, Others: otherRacks{First: "r9"}}
-		if ApplyReplies(r.Clone(), r, answers, time.Time{}, nil, newProblemDelay); r.State != Reconfiguring {
-			t.Errorf("one that is ours already: %s", encodeRecord(r))
+		replies[0] = SledReply{From: sledNamed("a"), Op: wire.SledIdentity, Identity: &wire.Identity{RackID: &own}, Others: otherRacks{First: "r9"}}
+		if ApplyReplies(r.Clone(), r, replies, time.Time{}, nil, newProblemDelay); r.State != Reconfiguring {
+			t.Errorf("with a sled that already belongs to this rack: %s", encodeRecord(r))
 		}
 	}
 }
 
-// What is advised for a sled is a command as it stands; what a sled calls its rack is no part of it unless it is a name.
-func TestForeign_AdvisesNoCommandOfASleds(t *testing.T) {
+// Advice is pasted into a shell, so it includes the rack ID that a sled reports only if that is a
+// valid name.
+func TestOtherRackProblem_OmitsAnUnsafeRackIDFromCommands(t *testing.T) {
 	evil := "x'; reboot; '"
 	for id, command := range map[string]bool{"9bb7e0c4-0000": true, evil: false} {
 		p := otherRackProblem(SledReply{From: sledNamed("a"), Identity: &wire.Identity{RackID: &id}})
@@ -175,8 +178,8 @@ func TestForeign_AdvisesNoCommandOfASleds(t *testing.T) {
 	}
 }
 
-// What is said of sleds that have lost their stores tells whether the secret can still be recovered.
-func TestStatus_SaysWhatALossMeans(t *testing.T) {
+// The problem of a sled that has lost its store states whether the secret is still recoverable.
+func TestStatus_ReportsWhetherTheSecretIsRecoverable(t *testing.T) {
 	r := &Record{RackID: "r", State: Completed, LastCommitted: new(uint64(2)), Epoch: 2, Peers: sledsNamed("a,b,c,d,e,f"), Sleds: []Sled{{}}}
 	s := Describe("r1", r)
 	s.MarkLost(r, sledsNamed("b,e"))

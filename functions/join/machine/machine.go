@@ -1,10 +1,8 @@
-// Package machine is the state machine that brings a rack of sleds (servers) into a cluster.
+// Package machine is the state machine that brings a rack of sleds into a cluster.
 //
-// To join, the sleds form a trust quorum: they share a rack secret that any majority can recover.
-// Each distribution of key shares is an epoch. One sled, the coordinator, sends every member (peer)
-// its share (prepare), and the peers then commit the epoch. Next, each sled starts its agent (its
-// local management software) and writes the rack's network config to its disk. Versions of that
-// config are numbered by generation.
+// To join, the sleds form a trust quorum: the coordinator sends every peer its share, and the peers
+// commit the epoch. A peer is a desired member of the rack. Next, each sled starts its agent, which
+// is its local management software, and writes the rack's network config to its disk.
 //
 // Start with [Record], the stored state of a rack, and its [State]. [Request.Begin] and [Complete]
 // apply operator requests to a record. [Plan] returns the next requests to send to sleds, [ApplyReplies]
@@ -48,7 +46,7 @@ type Request struct {
 }
 
 // Begin applies the request to r. It returns ErrMoved if r differs from the snapshot in a way that
-// requires the request to be evaluated again. r.Accepted is the generation of the desired config.
+// requires the request to be evaluated again.
 func (q *Request) Begin(r *Record) (changed bool, err error) {
 	if base := q.Base; r.Exists() != base.Exists() || r.Accepted != base.Accepted || r.ID != base.ID {
 		return false, ErrMoved
@@ -110,8 +108,6 @@ func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 		return wire.Errorf(wire.MultirackJoinFailed, "the join failed, reset the rack to start over: %s", r.Message)
 	case r.Kind == ByInitialize && kind == ByInitialize && matchesRecord:
 		return nil
-	// Shown returns the state that users see. It remains Initialized or Completed while the rack's
-	// members or network config are being changed later on.
 	case r.Kind == ByInitialize && r.VisibleState() == Initialized:
 		return wire.Errorf(wire.AlreadyInitialized, "the rack is initialized")
 	case r.Kind == ByInitialize:
@@ -120,9 +116,9 @@ func Refusal(r *Record, kind, subnet string, matchesRecord bool) error {
 		return wire.Errorf(wire.MultirackJoinCompleted, "the rack has joined")
 	case kind == ByInitialize:
 		return wire.Errorf(wire.MultirackJoinInProgress, "the rack is joining a cluster")
-	case r.Sealed && !matchesRecord: // Sealed: a complete request was accepted
+	case r.Sealed && !matchesRecord:
 		return wire.Errorf(wire.MultirackJoinInProgress, "the join is being completed: its network config is fixed, and so are its sleds once they commit")
-	case len(r.Sleds) > 0 && !matchesRecord && subnet != r.RackSubnet: // Sleds is filled when the subnets are allocated
+	case len(r.Sleds) > 0 && !matchesRecord && subnet != r.RackSubnet: // the sleds' subnets are allocated
 		return wire.Invalid("rack_network_config.rack_subnet", "sled subnets are already allocated from %s: keep that rack_subnet, "+
 			"or reset the rack and start over with another", r.RackSubnet)
 	}
@@ -192,8 +188,6 @@ func (r *Record) commitsToSupersede() int {
 // restartQuorum discards the progress of the current epoch and starts over with the current peers.
 // It leaves r.Epoch unchanged, so that the next epoch is higher than all earlier ones.
 func (r *Record) restartQuorum() {
-	// Told means that the coordinator accepted its role, and SilentSince is when the coordinator
-	// stopped replying.
 	r.Coordinator, r.Told, r.SilentSince, r.Config = nil, false, nil, nil
 	r.Acked, r.Committed, r.Problems, r.Failures, r.Message = nil, nil, nil, nil, ""
 	r.State = Requested
@@ -228,7 +222,7 @@ func Complete(r *Record) (changed, done bool, generation uint64, err error) {
 		return false, true, *r.Completed, nil
 	case r.Resetting:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinInProgress, "the rack is being reset")
-	case r.Written != 0 && r.Accepted > r.Written: // Written is the last generation that every sled wrote
+	case r.Written != 0 && r.Accepted > r.Written:
 		return false, false, 0, wire.Errorf(wire.MultirackJoinPendingConfigUpdate,
 			"network config %d is accepted but not yet written by all sleds; retry complete once it is", r.Accepted)
 	case r.State == AwaitingCompletion: // the sleds' acks of the network config may be old, so collect them again
@@ -254,12 +248,13 @@ func (r *Record) markNetworkWritten() {
 	}
 }
 
-// NeverAccepted reports whether the stored network config with the given generation is certain never to
-// be accepted, so that it can be deleted. doc and err are the result of the record update that
-// tried to accept it. NotTaken returns false if err leaves the outcome of that update unknown.
+// NeverAccepted reports whether the stored network config with the given generation is certain
+// never to be accepted, so that it can be deleted. doc and err are the result of the record update
+// that tried to accept it. NeverAccepted returns false if err leaves the outcome of that update
+// unknown.
 func NeverAccepted(doc *Record, generation uint64, err error) bool {
 	if err == nil {
-		return doc.CurrentGeneration() != generation // InForce is the generation that the sleds should have
+		return doc.CurrentGeneration() != generation
 	}
 	e, ok := errors.AsType[*wire.Error](err)
 	return errors.Is(err, ErrMoved) || ok && (e.Code.Status() < 500 || e.Code == wire.Contended || e.Code == wire.CorruptRecord ||

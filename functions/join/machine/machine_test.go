@@ -25,102 +25,112 @@ func simulationOf(t failer, sleds ...string) *simulation {
 // there.
 var situations = []struct {
 	name  string
-	setUp func(w *simulation)
+	setUp func(sim *simulation)
 }{
 	{"nothing", func(*simulation) {}},
-	{"requested", func(w *simulation) { w.join("a", "b", "c") }},
-	{"starting", func(w *simulation) { w.join("a", "b", "c"); w.silence("a", "b", "c"); w.step(1) }},
-	{"reconfiguring", func(w *simulation) { w.join("a", "b", "c"); w.until(Reconfiguring) }},
-	{"preparing", func(w *simulation) { w.join("a", "b", "c"); w.silence("c"); w.until(Preparing) }},
-	{"committing, no ack", func(w *simulation) { w.join("a", "b", "c"); w.until(Committing) }},
-	{"committing, too few", func(w *simulation) { w.join("a", "b", "c"); w.until(Committing); w.silence("b", "c"); w.step(1) }},
-	{"committing, enough", func(w *simulation) { w.join("a", "b", "c"); w.until(Committing); w.silence("c"); w.step(1) }},
-	{"starting agents", func(w *simulation) { w.join("a", "b", "c"); w.until(StartingAgents) }},
-	{"configuring, the first config", func(w *simulation) { w.join("a", "b", "c"); w.until(ConfiguringNetwork) }},
-	{"configuring, a later config", func(w *simulation) { w.join("a", "b", "c"); w.until(AwaitingCompletion); w.correctConfig() }},
-	{"awaiting completion", func(w *simulation) { w.join("a", "b", "c"); w.until(AwaitingCompletion) }},
-	{"sealed, preparing", func(w *simulation) { w.join("a", "b", "c"); w.silence("c"); w.until(Preparing); w.complete() }},
-	{"sealed, configuring", func(w *simulation) { w.join("a", "b", "c"); w.until(ConfiguringNetwork); w.complete() }},
-	{"completed", func(w *simulation) {
-		w.join("a", "b", "c")
-		w.until(AwaitingCompletion)
-		w.complete()
-		w.until(Completed)
+	{"requested", func(sim *simulation) { sim.join("a", "b", "c") }},
+	{"starting", func(sim *simulation) { sim.join("a", "b", "c"); sim.silence("a", "b", "c"); sim.step(1) }},
+	{"reconfiguring", func(sim *simulation) { sim.join("a", "b", "c"); sim.until(Reconfiguring) }},
+	{"preparing", func(sim *simulation) { sim.join("a", "b", "c"); sim.silence("c"); sim.until(Preparing) }},
+	{"committing, no ack", func(sim *simulation) { sim.join("a", "b", "c"); sim.until(Committing) }},
+	{"committing, too few", func(sim *simulation) {
+		sim.join("a", "b", "c")
+		sim.until(Committing)
+		sim.silence("b", "c")
+		sim.step(1)
 	}},
-	{"completed by an older writer", func(w *simulation) {
-		w.join("a", "b", "c")
-		w.until(AwaitingCompletion)
-		w.rec = w.rec.Clone()
-		w.rec.State = Completed
+	{"committing, enough", func(sim *simulation) { sim.join("a", "b", "c"); sim.until(Committing); sim.silence("c"); sim.step(1) }},
+	{"starting agents", func(sim *simulation) { sim.join("a", "b", "c"); sim.until(StartingAgents) }},
+	{"configuring, the first config", func(sim *simulation) { sim.join("a", "b", "c"); sim.until(ConfiguringNetwork) }},
+	{"configuring, a later config", func(sim *simulation) { sim.join("a", "b", "c"); sim.until(AwaitingCompletion); sim.correctConfig() }},
+	{"awaiting completion", func(sim *simulation) { sim.join("a", "b", "c"); sim.until(AwaitingCompletion) }},
+	{"sealed, preparing", func(sim *simulation) { sim.join("a", "b", "c"); sim.silence("c"); sim.until(Preparing); sim.complete() }},
+	{"sealed, configuring", func(sim *simulation) { sim.join("a", "b", "c"); sim.until(ConfiguringNetwork); sim.complete() }},
+	{"completed", func(sim *simulation) {
+		sim.join("a", "b", "c")
+		sim.until(AwaitingCompletion)
+		sim.complete()
+		sim.until(Completed)
 	}},
-	{"failed", func(w *simulation) {
-		w.join("a", "b", "c")
-		w.until(Committing)
-		w.rec = w.rec.Clone()
-		w.rec.State, w.rec.Message = Failed, "no room"
+	{"completed by an older writer", func(sim *simulation) {
+		sim.join("a", "b", "c")
+		sim.until(AwaitingCompletion)
+		sim.rec = sim.rec.Clone()
+		sim.rec.State = Completed
 	}},
-	{"wrong size", func(w *simulation) { w.join("a", "b") }},
-	{"being reset", func(w *simulation) { w.join("a", "b", "c"); w.until(Reconfiguring); w.silence("c"); w.reset(false) }},
-	{"completed, being reset", func(w *simulation) {
-		w.join("a", "b", "c")
-		w.until(AwaitingCompletion)
-		w.complete()
-		w.until(Completed)
-		w.silence("c")
-		w.reset(false)
+	{"failed", func(sim *simulation) {
+		sim.join("a", "b", "c")
+		sim.until(Committing)
+		sim.rec = sim.rec.Clone()
+		sim.rec.State, sim.rec.Message = Failed, "no room"
 	}},
-	{"initialize requested", func(w *simulation) { w.initialize("a", "b", "c") }},
-	{"initialize preparing", func(w *simulation) { w.initialize("a", "b", "c"); w.silence("c"); w.until(Preparing) }},
-	{"initialized", func(w *simulation) { w.initialize("a", "b", "c"); w.until(Initialized) }},
-	{"initialize failed", func(w *simulation) {
-		w.initialize("a", "b", "c")
-		w.rec = w.rec.Clone()
-		w.rec.State, w.rec.Message = Failed, "no room"
+	{"wrong size", func(sim *simulation) { sim.join("a", "b") }},
+	{"being reset", func(sim *simulation) {
+		sim.join("a", "b", "c")
+		sim.until(Reconfiguring)
+		sim.silence("c")
+		sim.reset(false)
 	}},
-	{"initialize, wrong size", func(w *simulation) { w.initialize("a", "b") }},
-	{"initialize being reset", func(w *simulation) {
-		w.initialize("a", "b", "c")
-		w.until(Reconfiguring)
-		w.silence("c")
-		w.reset(false)
+	{"completed, being reset", func(sim *simulation) {
+		sim.join("a", "b", "c")
+		sim.until(AwaitingCompletion)
+		sim.complete()
+		sim.until(Completed)
+		sim.silence("c")
+		sim.reset(false)
+	}},
+	{"initialize requested", func(sim *simulation) { sim.initialize("a", "b", "c") }},
+	{"initialize preparing", func(sim *simulation) { sim.initialize("a", "b", "c"); sim.silence("c"); sim.until(Preparing) }},
+	{"initialized", func(sim *simulation) { sim.initialize("a", "b", "c"); sim.until(Initialized) }},
+	{"initialize failed", func(sim *simulation) {
+		sim.initialize("a", "b", "c")
+		sim.rec = sim.rec.Clone()
+		sim.rec.State, sim.rec.Message = Failed, "no room"
+	}},
+	{"initialize, wrong size", func(sim *simulation) { sim.initialize("a", "b") }},
+	{"initialize being reset", func(sim *simulation) {
+		sim.initialize("a", "b", "c")
+		sim.until(Reconfiguring)
+		sim.silence("c")
+		sim.reset(false)
 	}},
 }
 
-func (w *simulation) join(peers ...string) {
-	w.t.Helper()
-	if _, _, err := w.begin(w.stage(ByJoin, joinOf(1, peers...))); err != nil {
-		w.t.Fatalf("start: %v", err)
+func (sim *simulation) join(peers ...string) {
+	sim.t.Helper()
+	if _, _, err := sim.begin(sim.stage(ByJoin, joinOf(1, peers...))); err != nil {
+		sim.t.Fatalf("start: %v", err)
 	}
 }
 
-func (w *simulation) initialize(peers ...string) {
-	w.t.Helper()
-	if _, _, err := w.begin(w.stage(ByInitialize, joinOf(1, peers...))); err != nil {
-		w.t.Fatalf("initialize: %v", err)
+func (sim *simulation) initialize(peers ...string) {
+	sim.t.Helper()
+	if _, _, err := sim.begin(sim.stage(ByInitialize, joinOf(1, peers...))); err != nil {
+		sim.t.Fatalf("initialize: %v", err)
 	}
 }
 
-func (w *simulation) correctConfig() {
-	w.t.Helper()
-	if _, _, err := w.begin(w.stage(ByJoin, joinOf(2, "a", "b", "c"))); err != nil {
-		w.t.Fatalf("start: %v", err)
+func (sim *simulation) correctConfig() {
+	sim.t.Helper()
+	if _, _, err := sim.begin(sim.stage(ByJoin, joinOf(2, "a", "b", "c"))); err != nil {
+		sim.t.Fatalf("start: %v", err)
 	}
 }
 
-func (w *simulation) silence(names ...string) {
+func (sim *simulation) silence(names ...string) {
 	for _, n := range names {
-		w.sleds[sledNamed(n)].silent = true
+		sim.sleds[sledNamed(n)].silent = true
 	}
 }
 
 // until runs driver steps until the rack is in state s.
-func (w *simulation) until(s State) {
-	w.t.Helper()
-	for n := 0; w.rec.State != s; n++ {
+func (sim *simulation) until(s State) {
+	sim.t.Helper()
+	for n := 0; sim.rec.State != s; n++ {
 		if n > 20 {
-			w.t.Fatalf("the rack does not get to %s but is in %s", s, w.rec.State)
+			sim.t.Fatalf("the rack did not reach %s; it is in %s", s, sim.rec.State)
 		}
-		w.step(1)
+		sim.step(1)
 	}
 }
 
@@ -171,9 +181,9 @@ func TestRequests_InEverySituation(t *testing.T) {
 	}
 	for _, s := range situations {
 		for i, request := range requests {
-			w := simulationOf(t, "a", "b", "c", "d")
-			s.setUp(w)
-			if got := w.outcome(request); len(want[s.name]) <= i || got != want[s.name][i] {
+			sim := simulationOf(t, "a", "b", "c", "d")
+			s.setUp(sim)
+			if got := sim.outcome(request); len(want[s.name]) <= i || got != want[s.name][i] {
 				t.Errorf("%s, %s: got %s", s.name, request, got)
 			}
 		}
@@ -181,9 +191,9 @@ func TestRequests_InEverySituation(t *testing.T) {
 }
 
 // outcome sends the named request and returns its result in the notation of outcomes.
-func (w *simulation) outcome(request string) string {
+func (sim *simulation) outcome(request string) string {
 	if request == "complete" {
-		generation, done, err := w.complete()
+		generation, done, err := sim.complete()
 		switch {
 		case err != nil:
 			return code(err)
@@ -193,8 +203,8 @@ func (w *simulation) outcome(request string) string {
 		return fmt.Sprint(generation)
 	}
 	j := joinOf(1, "a", "b", "c")
-	if w.rec.Exists() {
-		j = &wire.JoinRequest{TrustQuorumPeers: w.rec.Peers, RackNetworkConfig: w.configs[w.rec.Accepted]}
+	if sim.rec.Exists() {
+		j = &wire.JoinRequest{TrustQuorumPeers: sim.rec.Peers, RackNetworkConfig: sim.configs[sim.rec.Accepted]}
 	}
 	kind := ByJoin
 	switch request {
@@ -207,20 +217,20 @@ func (w *simulation) outcome(request string) string {
 	case "other initialize":
 		kind, j.TrustQuorumPeers = ByInitialize, sledsNamed("b,c,d")
 	}
-	out, changed, err := w.begin(w.stage(kind, j))
+	out, changed, err := sim.begin(sim.stage(kind, j))
 	switch {
 	case err != nil:
 		return code(err)
 	case out.ID == "" || out.Generation == 0:
-		return "an answer without id or generation"
+		return "a reply without id or generation"
 	case !changed:
 		return "same"
 	}
-	return string(w.rec.State)
+	return string(sim.rec.State)
 }
 
-// A refusal tells what stands against it in words, without repeating the request.
-func TestRefusals_SayWhatStandsAgainstThem(t *testing.T) {
+// The message of a rejected request gives the reason, and does not echo the request.
+func TestRefusal_GivesTheReason(t *testing.T) {
 	for _, c := range []struct{ situation, request, says string }{
 		{"failed", "start", "no room"},
 		{"committing, too few", "start", "once 2 sleds have committed, 1 have; wait for them, or reset"},
@@ -229,18 +239,18 @@ func TestRefusals_SayWhatStandsAgainstThem(t *testing.T) {
 		{"being reset", "start", "repeat the reset"},
 		{"configuring, a later config", "complete", "network config 2 is accepted but not yet written by all sleds"},
 	} {
-		w := simulationOf(t, "a", "b", "c", "d")
+		sim := simulationOf(t, "a", "b", "c", "d")
 		for _, s := range situations {
 			if s.name == c.situation {
-				s.setUp(w)
+				s.setUp(sim)
 			}
 		}
 		var err error
 		if c.request == "complete" {
-			_, _, err = w.complete()
+			_, _, err = sim.complete()
 		} else {
 			kind := map[string]string{"start": ByJoin, "initialize": ByInitialize}[c.request]
-			_, err = startOrCorrect(w.rec.Clone(), kind, rackconfig.Normal(joinOf(7, "a", "b", "d")), 7, Fresh{})
+			_, err = startOrCorrect(sim.rec.Clone(), kind, rackconfig.Normal(joinOf(7, "a", "b", "d")), 7, Fresh{})
 		}
 		if err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s, %s: %v, want %q", c.situation, c.request, err, c.says)
@@ -248,7 +258,8 @@ func TestRefusals_SayWhatStandsAgainstThem(t *testing.T) {
 	}
 }
 
-// After commits began another epoch may follow once threshold + tolerance have committed, whatever the size.
+// At every size, a new epoch may supersede one that is being committed once threshold + tolerance
+// sleds have committed.
 func TestCorrection_WhileCommitting_ForEverySize(t *testing.T) {
 	for n := quorum.MinMembers; n <= quorum.MaxMembers; n++ {
 		peers := sledsNamed("s01.." + fmt.Sprintf("s%02d", n))

@@ -10,18 +10,13 @@ import (
 	"muster/wire"
 )
 
-// This file changes the member sleds (servers) of a rack that has joined the cluster. Each member
-// holds a share of the rack's secret, and a threshold number of shares recovers it. A change
-// distributes shares of a new secret in a new epoch: sleds first store (prepare) their shares, and
-// then commit the epoch. The new secret encrypts the previous one, so a threshold of the old
-// members must take part. Removed sleds are then ordered to erase their state of the rack.
+// This file changes the members of a rack that has joined the cluster. A change distributes shares
+// of a new secret in a new epoch. The new secret encrypts the previous one, so a threshold of the
+// old members must take part. Removed sleds are then ordered to erase their state of the rack.
 //
-// A Record is a rack's stored state. Known lists the sleds that took part in any epoch, and
-// Expunged the removed sleds that must still erase their state. When a sled confirms the erasure,
-// it moves from both lists to Left, the sleds that were removed earlier. Change.Bound is set once a
-// change has committed an epoch. An Ask is a request to a sled, and an Answer is its reply or
-// failure. A parameter named base is the earlier snapshot of the record for which the requests were
-// sent.
+// When a removed sled confirms the erasure, it moves from Record.Known and Record.Expunged to
+// Record.Left. A parameter named base is the earlier snapshot of the record for which the requests
+// were sent.
 
 // Members returns the sleds that have been assigned an ID and a subnet in the rack. During a change
 // they differ from r.Peers, the desired members.
@@ -50,26 +45,26 @@ func (r *Record) Participants() []wire.Baseboard { return union(r.Peers, r.Holde
 // It starts a new epoch if the peers differ, or if one of them lacks its share. A rack that has not
 // joined yet accepts it only if a sled is gone after a commit, which no start request can correct.
 //
-// answers holds the identity replies of base.Concerned(), and of other sleds that claim the rack. If
-// they are missing or outdated, SetMembers returns ErrMoved, and the caller should reread the record
-// and retry.
-func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, answers []SledReply, now time.Time) (bool, error) {
+// replies holds the identity replies of base.Participants(), and of other sleds that claim the
+// rack. If they are missing or outdated, SetMembers returns ErrMoved, and the caller should reread
+// the record and retry.
+func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, replies []SledReply, now time.Time) (bool, error) {
 	next, refusal := r.At(now).Clone(), r.Unchangeable()
 	switch {
 	case refusal != nil && (r.Resetting || r.State == Failed || r.committedEpoch() == 0):
 		return false, refusal
 	case next.trial() != nil:
 		return false, wire.Errorf(wire.ChangeInProgress, "network config %d is on trial; confirm it, or wait until the sleds have rolled back", r.CurrentGeneration())
-	case len(answers) == 0 || r.RackID != base.RackID || r.committedEpoch() != base.committedEpoch():
+	case len(replies) == 0 || r.RackID != base.RackID || r.committedEpoch() != base.committedEpoch():
 		return false, ErrMoved
 	}
-	s, same := next.classifyHolders(answers), slices.Equal(peers, r.Peers)
-	switch behind := next.Behind(answers); {
+	s, same := next.classifyHolders(replies), slices.Equal(peers, r.Peers)
+	switch behind := next.Behind(replies); {
 	case behind != nil:
 		return false, behind
-	case refusal != nil && !slices.ContainsFunc(answers, func(a SledReply) bool { return a.Identity == nil }) && len(s.lost) == 0:
+	case refusal != nil && !slices.ContainsFunc(replies, func(a SledReply) bool { return a.Identity == nil }) && len(s.lost) == 0:
 		return false, refusal
-	case same && (next.dealing() || !slices.ContainsFunc(answers, next.needsNewEpoch)):
+	case same && (next.dealing() || !slices.ContainsFunc(replies, next.needsNewEpoch)):
 		return false, nil
 	}
 	if err := next.checkMembers(peers, s); err != nil {
@@ -122,9 +117,9 @@ func (r *Record) changeMembers(peers []wire.Baseboard) {
 }
 
 // NeedsSilent reports whether SetMembers rejects peers only because some sleds did not reply.
-func (r *Record) NeedsSilent(peers []wire.Baseboard, answers []SledReply) bool {
-	s := r.classifyHolders(answers)
-	if r.Behind(answers) != nil || slices.Equal(peers, r.Peers) && len(s.lost) == 0 || r.checkMembers(peers, s) == nil {
+func (r *Record) NeedsSilent(peers []wire.Baseboard, replies []SledReply) bool {
+	s := r.classifyHolders(replies)
+	if r.Behind(replies) != nil || slices.Equal(peers, r.Peers) && len(s.lost) == 0 || r.checkMembers(peers, s) == nil {
 		return false
 	}
 	s.committed = union(s.committed, s.silent)
@@ -170,10 +165,10 @@ type holderStatus struct {
 	threshold int              // number of shares needed to recover the secret
 }
 
-func (r *Record) classifyHolders(answers []SledReply) holderStatus {
+func (r *Record) classifyHolders(replies []SledReply) holderStatus {
 	holders := r.committedMembers()
 	s := holderStatus{threshold: quorum.Threshold(len(holders))}
-	for _, a := range answers {
+	for _, a := range replies {
 		switch id := a.Identity; {
 		case !slices.Contains(holders, a.From):
 		case id == nil:
@@ -215,7 +210,6 @@ func (r *Record) checkMembers(peers []wire.Baseboard, s holderStatus) error {
 func (r *Record) markEpochCommitted() {
 	r.LastCommitted, r.Superseded, r.Unseen = new(r.Epoch), nil, nil
 	if c := r.Change; c != nil {
-		// Started lists the sleds that acked a start request since the commit
 		c.Bound, c.Holders, c.Started = true, r.Peers, nil
 	}
 }
@@ -241,7 +235,7 @@ func (r *Record) admitPeers(ids []string) {
 		}
 		sleds = append(sleds, Sled{Baseboard: b, ID: ids[i], Subnet: wire.Subnet{Net: subnet}})
 	}
-	// schedule the removal of rack labels from the departed sleds' hosts
+	// Schedule the removal of the rack's labels from the departed sleds' hives.
 	r.markHivesGone(func(h Hive) bool { return !slices.Contains(r.Peers, h.Sled) })
 	if r.Sleds = sleds; r.Change != nil {
 		r.Subnets, r.Expunged = allocated, subtract(r.Known, union(r.Peers, r.Left))
@@ -250,8 +244,8 @@ func (r *Record) admitPeers(ids []string) {
 	}
 }
 
-// agentStarted reports whether a sled needs no further request to start its agent (its local
-// management software). During a change, every member must ack a start request again.
+// agentStarted reports whether a sled needs no further request to start its agent. During a change,
+// every member must ack a start request again.
 func (r *Record) agentStarted(s Sled) bool {
 	return s.Started && (r.Change == nil || slices.Contains(r.Change.Started, s.Baseboard))
 }
@@ -285,12 +279,11 @@ func (a SledReply) confirmsErased() bool {
 
 // Dismissed applies the replies to base.Dismiss: sleds that erased their state move from r.Expunged
 // to r.Left. The replies are ignored if another change or a reset has begun since base.
-func (r *Record) Dismissed(base *Record, answers []SledReply) (changed bool) {
-	// Turn increases whenever a membership or network change begins or is restarted
+func (r *Record) Dismissed(base *Record, replies []SledReply) (changed bool) {
 	if r.RackID != base.RackID || r.Turn != base.Turn || r.Resetting {
 		return false
 	}
-	for _, a := range answers {
+	for _, a := range replies {
 		if from := []wire.Baseboard{a.From}; a.confirmsErased() && slices.Contains(r.Expunged, a.From) {
 			r.Expunged, r.Known, r.Left = subtract(r.Expunged, from), subtract(r.Known, from), union(r.Left, from)
 			changed = true
@@ -301,11 +294,11 @@ func (r *Record) Dismissed(base *Record, answers []SledReply) (changed bool) {
 
 // applyDismissReplies applies the replies to Dismiss requests, and returns the other replies in
 // rest. mayChoose is false if any peer still had to erase its state before these replies, in which
-// case it is too early to choose the coordinator, the sled that distributes the new epoch's shares.
-func (r *Record) applyDismissReplies(answers []SledReply) (rest []SledReply, problems []sledProblem, mayChoose bool) {
+// case it is too early to choose the coordinator.
+func (r *Record) applyDismissReplies(replies []SledReply) (rest []SledReply, problems []sledProblem, mayChoose bool) {
 	mayChoose = len(r.rejoiningPeers()) == 0
-	r.Dismissed(r, answers)
-	for _, a := range answers {
+	r.Dismissed(r, replies)
+	for _, a := range replies {
 		switch {
 		case a.Op != wire.SledReset:
 			rest = append(rest, a)

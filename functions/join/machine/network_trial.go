@@ -6,12 +6,8 @@ import (
 	"muster/wire"
 )
 
-// Trial is a network config applied on probation. Unless an operator confirms it in time, every
-// sled (server) of the rack rolls back on its own. Configs are identified by generation number.
-//
-// In a [Record], the stored state of a rack, Accepted is the last confirmed generation, also during
-// a trial. Tried is the highest generation ever on trial, and Written is the last one that every
-// sled has stored. Change is the change of network or members that is in progress, or nil.
+// Trial describes the network config on trial. Unless an operator confirms it in time, every sled
+// rolls back on its own. During a trial, Record.Accepted remains the last confirmed generation.
 type Trial struct {
 	Generation uint64    `json:"generation"`
 	Since      time.Time `json:"since"`          // start of the trial
@@ -38,8 +34,7 @@ func (r *Record) CurrentGeneration() uint64 {
 func (r *Record) HighestGeneration() uint64 { return max(r.Accepted, r.Tried) }
 
 // HasEndedTrial reports whether a sled still has the config of a trial that has ended without
-// confirmation. It is always false while a Change is in progress. id is the sled's description of
-// itself.
+// confirmation. It is always false while a Change is in progress.
 func (r *Record) HasEndedTrial(id *wire.Identity) bool {
 	return r.Change == nil && id.NetworkGeneration > r.Accepted && id.NetworkGeneration <= r.Tried
 }
@@ -87,7 +82,6 @@ func (r *Record) beginNetworkChange(t *Trial) {
 
 // Unconfigurable returns the reason why the rack currently accepts no network config, or nil.
 func (r *Record) Unconfigurable() error {
-	// Unchangeable fails if the rack has not joined, has failed or is resetting.
 	if err := r.Unchangeable(); err != nil || !r.isChanging(wire.ChangeMembers) {
 		return err
 	}
@@ -100,15 +94,14 @@ func (r *Record) Unconfigurable() error {
 // Configure returns ErrMoved if base is outdated; the caller should then reread the record and
 // retry.
 //
-// Generation 0 means that the requested config equals the one in force. Configure then confirms
-// that config if within is 0, and otherwise does nothing.
+// Generation 0 means that the requested config equals the current one. Configure then confirms that
+// config if within is 0, and otherwise does nothing.
 func (r *Record) Configure(base *Record, generation uint64, within time.Duration, now time.Time) (bool, error) {
 	return r.applyRequest(now, func(r *Record) (bool, error) { // runs on a copy in which an overdue trial has expired
 		if err := r.Unconfigurable(); err != nil {
 			return false, err
 		}
 		switch {
-		// Epoch is the version of the rack's membership.
 		case r.RackID != base.RackID || r.Epoch != base.Epoch || r.CurrentGeneration() != base.CurrentGeneration() || r.HighestGeneration() != base.HighestGeneration():
 			return false, ErrMoved
 		case generation == 0 && within == 0:
@@ -173,11 +166,11 @@ func (t OnTrial) For(id *wire.Identity, now time.Time) (wire.SledNetworkConfig, 
 	return n, nil
 }
 
-// CheckTrialSupport returns an error if a sled is too old to support trials. answers holds the sleds'
+// CheckTrialSupport returns an error if a sled is too old to support trials. replies holds the sleds'
 // replies to identity requests, and the reply of such a sled lacks a clock.
-func CheckTrialSupport(answers []SledReply) error {
+func CheckTrialSupport(replies []SledReply) error {
 	var old []wire.Baseboard
-	for _, a := range answers {
+	for _, a := range replies {
 		if a.Identity != nil && a.Identity.Clock == nil {
 			old = append(old, a.From)
 		}

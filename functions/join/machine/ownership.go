@@ -7,11 +7,10 @@ import (
 	"muster/wire"
 )
 
-// This file decides which rack owns a sled (server) that several racks list, either as a peer (a
-// desired member) or as a member that already has an ID. Ownership follows from the racks' records,
-// not from the sled's own report, because a sled that lost its disk reports itself as free. Each
-// rack reads the other records before it starts an epoch, which is the first step that ties sleds
-// to the rack: the peers receive shares of the rack's secret, and then commit the epoch.
+// This file decides which rack owns a sled that several racks list, either as a peer or as a member
+// that already has an ID. Ownership follows from the racks' records, not from the sled's own
+// report, because a sled that lost its disk reports itself as free. Each rack reads the other
+// records before it starts an epoch, which is the first step that ties sleds to the rack.
 
 // otherRacks names the other racks that are associated with a sled. An empty string means none.
 type otherRacks struct {
@@ -27,18 +26,18 @@ type Rival struct {
 }
 
 // Contested reports whether the caller must read the other racks' records and call Recognize on
-// answers, the sleds' replies. That is necessary before an epoch starts, and to name the rack of a
+// the replies. That is necessary before an epoch starts, and to name the rack of a
 // sled that reports another rack's ID.
-func (r *Record) Contested(answers []SledReply) bool {
+func (r *Record) Contested(replies []SledReply) bool {
 	epochPending := r.State == Requested || r.State == Starting
-	return slices.ContainsFunc(answers, func(a SledReply) bool { return a.Identity != nil && (epochPending || r.inOtherRack(a.Identity)) })
+	return slices.ContainsFunc(replies, func(a SledReply) bool { return a.Identity != nil && (epochPending || r.inOtherRack(a.Identity)) })
 }
 
 // Recognize sets Others in each reply. own is the rack that sent the requests, and all holds the
 // other racks.
-func Recognize(own Rival, all []Rival, answers []SledReply) {
-	for i := range answers {
-		answers[i].Others = findOtherRacks(own, all, answers[i])
+func Recognize(own Rival, all []Rival, replies []SledReply) {
+	for i := range replies {
+		replies[i].Others = findOtherRacks(own, all, replies[i])
 	}
 }
 
@@ -71,7 +70,7 @@ func (n Rival) precedes(other Rival, sled wire.Baseboard) bool {
 // the peers depend on each other's shares.
 func (n Rival) commitStarted() bool {
 	if n.isChanging(wire.ChangeMembers) {
-		return n.Change.Bound || n.State == Committing // Bound: this membership change has committed an epoch
+		return n.Change.Bound || n.State == Committing
 	}
 	return n.LastCommitted != nil || n.State == Committing
 }

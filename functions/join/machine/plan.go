@@ -9,16 +9,16 @@ import (
 	"muster/wire"
 )
 
-// SledRequest is a request to one sled (server) of a rack. It is derived only from the rack's stored
+// SledRequest is a request to one sled of a rack. It is derived only from the rack's stored
 // [Record]. After a crash the same request is therefore sent again, which is safe because sled ops
 // are idempotent.
 type SledRequest struct {
-	To   wire.Baseboard // the sled's hardware ID
+	To   wire.Baseboard
 	Op   string
 	Body any // may be nil; for wire.SledNetwork, the sender fills in the config
 }
 
-// startRequest is the body of a request to start a sled's agent (its workload).
+// startRequest is the body of a request to start a sled's agent.
 type startRequest struct {
 	wire.StartSled
 
@@ -30,7 +30,7 @@ func (s startRequest) Headers() map[string]string {
 	return map[string]string{wire.HeaderEpoch: strconv.FormatUint(s.epoch, 10)}
 }
 
-// SledReply is a sled's reply to an Ask, or the absence of a reply.
+// SledReply is a sled's reply to a [SledRequest], or the absence of a reply.
 type SledReply struct {
 	From     wire.Baseboard
 	Op       string
@@ -42,7 +42,7 @@ type SledReply struct {
 	Others   otherRacks                // other racks that claim the sled; set by Recognize
 }
 
-// Silent returns the Answer for a request that got no reply.
+// Silent returns the SledReply for a request that got no reply.
 func Silent(a SledRequest) SledReply {
 	return SledReply{From: a.To, Op: a.Op, Silent: true, Err: wire.Errorf(wire.Unavailable, "no answer")}
 }
@@ -50,10 +50,9 @@ func Silent(a SledRequest) SledReply {
 // Plan returns the requests to send next, or none if the rack is not waiting for any sled.
 // unchangedFor is how long the record has been unchanged.
 //
-// To join a rack, its peers (the desired member sleds) identify themselves, receive and commit key
-// shares of the rack's secret, start their agents and write the network config. Each round of
-// commit or network requests goes to every peer, because a peer that acked earlier may have lost
-// its state since.
+// To join a rack, its peers identify themselves, receive and commit key shares of the rack's
+// secret, start their agents and write the network config. Each round of commit or network requests
+// goes to every peer, because a peer that acked earlier may have lost its state since.
 func Plan(r *Record, unchangedFor time.Duration) []SledRequest {
 	if r.Resetting {
 		return nil
@@ -64,10 +63,9 @@ func Plan(r *Record, unchangedFor time.Duration) []SledRequest {
 	return r.planState(unchangedFor)
 }
 
-// planState returns the requests for the current state. The coordinator is the sled that
-// distributes the key shares of an epoch (one version of the rack's shared secret). It is sent the
-// reconfigure request until it accepts, which sets r.Told. It is then asked for its status until
-// that shows that all peers have acked their shares.
+// planState returns the requests for the current state. The coordinator is sent the reconfigure
+// request until it accepts, which sets r.Told. It is then asked for its status until that shows
+// that all peers have acked their shares.
 func (r *Record) planState(unchangedFor time.Duration) []SledRequest {
 	switch r.State {
 	case Requested, Starting:
@@ -76,31 +74,29 @@ func (r *Record) planState(unchangedFor time.Duration) []SledRequest {
 		if !r.Told {
 			return []SledRequest{{*r.Coordinator, wire.SledReconfigure, quorum.Reconfigure{
 				RackID: r.RackID, Epoch: r.Epoch, LastCommittedEpoch: r.LastCommitted,
-				Threshold: quorum.Threshold(len(r.Peers)), Members: r.Peers, // Threshold: shares needed to recover the secret
+				Threshold: quorum.Threshold(len(r.Peers)), Members: r.Peers,
 			}}}
 		}
 		return []SledRequest{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
 	case Preparing:
-		asks := []SledRequest{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
+		requests := []SledRequest{{*r.Coordinator, wire.SledCoordinatorStatus, wire.SledEpoch{RackID: r.RackID, Epoch: r.Epoch}}}
 		if r.shouldProbeMembers(unchangedFor) {
-			// Acked: peers that stored their share
-			asks = slices.Concat(asks, Each(subtract(r.Peers, r.Acked), wire.SledIdentity, nil))
+			requests = slices.Concat(requests, Each(subtract(r.Peers, r.Acked), wire.SledIdentity, nil))
 		}
-		return asks
+		return requests
 	case Committing:
 		return Each(r.Peers, wire.SledCommit, quorum.Commit{RackID: r.RackID, Epoch: r.Epoch})
 	case StartingAgents:
-		var asks []SledRequest
+		var requests []SledRequest
 		for _, s := range r.Sleds {
 			if !r.agentStarted(s) {
-				asks = append(asks, SledRequest{s.Baseboard, wire.SledStart, startRequest{wire.StartSled{SchemaVersion: 1, Body: wire.StartSledBody{
+				requests = append(requests, SledRequest{s.Baseboard, wire.SledStart, startRequest{wire.StartSled{SchemaVersion: 1, Body: wire.StartSledBody{
 					ID: s.ID, Subnet: s.Subnet, UseTrustQuorum: true, RackID: r.RackID,
 				}}, r.Epoch}})
 			}
 		}
-		return asks
+		return requests
 	case ConfiguringNetwork, AwaitingConfirmation:
-		// InForce is the generation (version) of the network config that the sleds should have now.
 		return Each(r.Peers, wire.SledNetwork, wire.SledNetworkConfig{Generation: r.CurrentGeneration(), RackID: r.RackID, Epoch: r.Epoch})
 	case AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
 	}
@@ -122,9 +118,9 @@ func (r *Record) shouldProbeMembers(unchangedFor time.Duration) bool {
 
 // Each returns the same request for each of the given sleds.
 func Each(to []wire.Baseboard, op string, body any) []SledRequest {
-	asks := make([]SledRequest, len(to))
+	requests := make([]SledRequest, len(to))
 	for i, b := range to {
-		asks[i] = SledRequest{b, op, body}
+		requests[i] = SledRequest{b, op, body}
 	}
-	return asks
+	return requests
 }

@@ -9,23 +9,19 @@ import (
 )
 
 // This file builds the per-sled problems that a rack's status shows. The status of a blocked rack
-// must always explain why: in Problems if the cause is a sled (server), and in Message otherwise.
-//
-// Each peer (desired member of the rack) holds a share of the rack's secret, and an epoch is one
-// version of that secret. The coordinator is the sled that sends each peer its share for a new
-// epoch (the prepare step).
+// must always explain why: in Problems if the cause is a sled, and in Message otherwise.
 
 // prepareProblems explains why peers have not acked their shares. It uses the peers' own replies to
 // identity requests, and the peers' rejections of their shares, which the coordinator's status
 // lists. It returns nothing while the coordinator is unresponsive. Such a coordinator is replaced
 // once the record has been unchanged for a timeout, so storing a new problem would delay the
 // replacement.
-func (r *Record) prepareProblems(answers []SledReply) (problems []sledProblem) {
+func (r *Record) prepareProblems(replies []SledReply) (problems []sledProblem) {
 	if r.coordinatorSuspect() {
 		return nil
 	}
 	rejections := map[wire.Baseboard]string{}
-	for _, a := range answers {
+	for _, a := range replies {
 		if a.Status == nil {
 			continue
 		}
@@ -35,7 +31,7 @@ func (r *Record) prepareProblems(answers []SledReply) (problems []sledProblem) {
 			}
 		}
 	}
-	for _, a := range answers {
+	for _, a := range replies {
 		switch {
 		case slices.Contains(r.Acked, a.From):
 		case a.Op == wire.SledIdentity && a.Err != nil:
@@ -59,15 +55,15 @@ func (r *Record) prepareProblems(answers []SledReply) (problems []sledProblem) {
 
 // coordinatorProblems returns the errors of sleds that failed as coordinator, so that the status
 // shows why no coordinator is found. It omits sleds that already have an entry in problems, or
-// whose reply in answers shows that they now work as coordinator.
-func (r *Record) coordinatorProblems(problems []sledProblem, answers []SledReply) (all []sledProblem) {
-	// A replica (Muster process) of an older release may not clear r.Failures, so check the state.
+// whose reply in replies shows that they now work as coordinator.
+func (r *Record) coordinatorProblems(problems []sledProblem, replies []SledReply) (all []sledProblem) {
+	// A replica of an older release may not clear r.Failures, so check the state.
 	if r.State != Starting && r.State != Reconfiguring { // the states before a coordinator has created the shares
 		return nil
 	}
 	for _, f := range r.Failures {
 		superseded := hasProblem(problems, f.Baseboard) ||
-			slices.ContainsFunc(answers, func(a SledReply) bool { return a.From == f.Baseboard && a.Err == nil && a.Op != wire.SledIdentity })
+			slices.ContainsFunc(replies, func(a SledReply) bool { return a.From == f.Baseboard && a.Err == nil && a.Op != wire.SledIdentity })
 		if f.Problem != "" && !superseded {
 			all = append(all, f.sledProblem)
 		}
@@ -85,19 +81,18 @@ func otherRackProblem(a SledReply) sledProblem {
 		advice = fmt.Sprintf("; to erase the sled's share and free it: muster call %s '{\"rack_id\":\"%s\"}'",
 			strings.TrimPrefix(wire.SledSubject(a.From, wire.SledReset), "muster."), id)
 	}
-	switch owner := a.Others.Own; owner { // the name of the rack with that ID; "" if this cluster has none
+	switch owner := a.Others.Own; owner {
 	case "":
 		return sledProblem{a.From, "belongs to another rack, " + clipText(id) + ", which is unknown to this cluster" + keep + advice}
-	case a.Others.First: // the owner's record also lists the sled, and its claim takes precedence over this rack's
+	case a.Others.First: // the owner's record also lists the sled, and has precedence
 		return claimedProblem(a)
 	default:
 		return sledProblem{a.From, "belongs to another rack: it has leftover state from rack " + owner + advice}
 	}
 }
 
-// claimedProblem describes a sled that is listed in the record of another rack (a.Others.First),
-// whose claim takes precedence over this rack's. That applies whichever rack ID the sled itself
-// reports.
+// claimedProblem describes a sled that is listed in the record of another rack, whose claim takes
+// precedence over this rack's. That applies whichever rack ID the sled itself reports.
 func claimedProblem(a SledReply) sledProblem {
 	return sledProblem{a.From, "belongs to another rack, rack " + a.Others.First + "; reset that rack, or start this rack without the sled"}
 }

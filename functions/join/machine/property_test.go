@@ -43,7 +43,7 @@ type chaos struct {
 
 // events lists the random events. Repetition sets their relative frequency.
 var events = []string{
-	"step", "step", "step", "step", "part", "part", "part", "part", "look", "look", "look", "write", "write", "write", "crash",
+	"step", "step", "step", "step", "part", "part", "part", "part", "send", "send", "send", "write", "write", "write", "crash",
 	"deliver", "deliver", "deliver", "deliver", "deliver all", "lose", "twice", "coordinate", "coordinate", "time", "time",
 	"silence", "silence", "back", "back", "break", "restart",
 }
@@ -59,7 +59,7 @@ func (c *chaos) move() {
 		c.operate(rapid.SampledFrom(operatorEvents).Draw(c.t, "operator"))
 		return
 	}
-	if c.rec.State == Committing && c.operator > 0 && rapid.IntRange(0, 2).Draw(c.t, "now of all times") == 0 {
+	if c.rec.State == Committing && c.operator > 0 && rapid.IntRange(0, 2).Draw(c.t, "operate during the commit") == 0 {
 		c.operate("correct")
 	}
 	if c.wipes && rapid.IntRange(0, 15).Draw(c.t, "wipe") == 15 {
@@ -77,7 +77,7 @@ func (c *chaos) move() {
 		if r := c.driver(); c.rounds[r] == nil {
 			c.partialStep(r)
 		}
-	case "look":
+	case "send":
 		base := c.rec
 		if n := len(c.older); n > 0 && rapid.IntRange(0, 3).Draw(c.t, "old view") == 0 {
 			base = c.older[n-1-rapid.IntRange(0, min(n, 4)-1).Draw(c.t, "how old")]
@@ -184,7 +184,7 @@ func (c *chaos) tryReset(force bool) {
 	for _, s := range c.sleds {
 		// A dropped sled that the record never saw can have a share, but only of an abandoned epoch.
 		if s.rackID == rackID && !slices.Contains(left, s.board) && (!s.silent || s.committed != 0) {
-			c.t.Fatalf("a reset leaves nothing: %s has still %s", s.board, s.rackID)
+			c.t.Fatalf("after a reset, %s still has state of rack %s", s.board, s.rackID)
 		}
 	}
 }
@@ -233,16 +233,17 @@ var profiles = []struct {
 	name string
 	chaos
 }{
-	{"an operator who keeps quiet", chaos{first: ByJoin}},
-	{"an operator who corrects", chaos{first: ByJoin, operator: 1}},
-	{"operators who meddle", chaos{first: ByJoin, operator: 5}},
-	{"commits that stick", chaos{first: ByJoin, operator: 1, sticky: true}},
+	{"no operator requests", chaos{first: ByJoin}},
+	{"few operator requests", chaos{first: ByJoin, operator: 1}},
+	{"many operator requests", chaos{first: ByJoin, operator: 5}},
+	{"failing commits", chaos{first: ByJoin, operator: 1, sticky: true}},
 	{"wiped sleds", chaos{first: ByJoin, operator: 1, wipes: true}},
 	{"initialize", chaos{first: ByInitialize, operator: 1}},
 }
 
-// Operators, two drivers, silent, broken and wiped sleds, messages that come late, twice or never, in any order: the
-// invariants hold at every write and for every request, and once it is calm the rack gets where it should.
+// Operator requests, two drivers, silent, broken and wiped sleds, and delayed, duplicated and lost
+// messages interleave in any order. The invariants must hold for every write and request, and the
+// rack must reach its final state once the faults stop.
 func TestMachine_Property_RandomInterleavings(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
@@ -261,15 +262,15 @@ func TestMachine_Property_RandomInterleavings(t *testing.T) {
 	enough := err == nil && checks >= 100
 	for _, name := range []string{
 		"starting", "trust_quorum_preparing", "trust_quorum_committing", "start_sled_agents", "configuring_network",
-		"awaiting_completion", "completed", "initialized", "invalid_membership_size", "reset", "another took over",
+		"awaiting_completion", "completed", "initialized", "invalid_membership_size", "reset", "coordinator replaced",
 		"an epoch followed one that was being committed", "StillInitializing", "AlreadyInitialized", "MultirackJoinInProgress",
-		"MultirackJoinCompleted", "MembershipChangeNoLongerAllowed", "progress was made", "a lost store held it up",
+		"MultirackJoinCompleted", "MembershipChangeNoLongerAllowed", "progress was made", "blocked by a lost store",
 	} {
 		if seen[name] == 0 && !t.Failed() && enough {
-			t.Errorf("the property never came by %q; it proves less than it seems to", name)
+			t.Errorf("no run reached %q", name)
 		}
 	}
-	t.Logf("came by %v", seen)
+	t.Logf("coverage: %v", seen)
 }
 
 func (c *chaos) run(rt *rapid.T) {
@@ -293,10 +294,10 @@ func (c *chaos) runRandomEvents(rt *rapid.T) {
 	for range rapid.SampledFrom([]int{10, 40, 80, 120, 160}).Draw(rt, "events") {
 		c.move()
 		if err := c.rec.Behind(c.identities()); err != nil {
-			rt.Fatalf("only a restore leaves a record behind: %v\n%s", err, encodeRecord(c.rec))
+			rt.Fatalf("the record is behind its sleds without a restore: %v\n%s", err, encodeRecord(c.rec))
 		}
 		if c.conflicts > 0 && len(c.wiped) == 0 {
-			rt.Fatalf("no sled ever sees two configurations for one epoch: one was shown another")
+			rt.Fatalf("a sled saw two configurations for one epoch")
 		}
 	}
 }
@@ -340,7 +341,7 @@ func (c *chaos) settle() {
 		want = Completed
 	}
 	if c.rec.State != want || c.now.Sub(since) > settleTime || c.writes-before > 20 {
-		c.t.Fatalf("when faults stop a join goes on: wanted %s, after %v and %d writes it is\n%s",
+		c.t.Fatalf("after the faults stopped, the rack did not reach %s in %v and %d writes:\n%s",
 			want, c.now.Sub(since), c.writes-before, encodeRecord(c.rec))
 	}
 	c.seen["progress was made"]++
@@ -361,7 +362,7 @@ func (c *chaos) excused() string {
 	}
 	for _, b := range c.rec.Peers {
 		if s := c.sleds[b]; s.foreign(c.rec.RackID) {
-			return "a sled is another rack's"
+			return "a sled belongs to another rack"
 		}
 	}
 	return ""

@@ -13,17 +13,12 @@ import (
 	"muster/wire"
 )
 
-// State is the stage that a rack of sleds (servers) has reached in joining a cluster. The sleds,
-// called peers, first form a trust quorum, in which a majority can recover a secret that no single
-// sled stores. One sled, the coordinator, distributes shares of that rack secret (prepare), and all
-// sleds commit that distribution, which is called an epoch. The sleds then start their agents (the
-// software that makes each a working member) and write the rack's network config. The zero value
-// means that no record exists.
+// State is the stage that a rack has reached in joining a cluster. The zero value means that no
+// record exists.
 type State string
 
 // The states of a rack, in order. Each comment lists transitions as "event → next state". Start,
-// initialize, complete and reset are requests that an operator sends. A network config on trial is
-// rolled back unless the operator confirms it in time.
+// initialize, complete and reset are requests that an operator sends.
 const (
 	Uninitialized         State = "uninitialized"            // shown if there is no record; start or initialize → requested
 	Requested             State = "requested"                // → starting, or invalid_membership_size
@@ -49,8 +44,7 @@ const (
 
 // Record is the stored state of a rack. Each revision is also published as an event and queued as a
 // work item, so a record must not contain secrets. Network configs are stored separately and are
-// referenced by their version number, the generation. A sled is identified by its baseboard (part
-// and serial number).
+// referenced by generation.
 type Record struct {
 	Kind    string           `json:"kind"`             // ByJoin or ByInitialize
 	ID      string           `json:"id"`               // UUID of the join or initialization
@@ -70,15 +64,16 @@ type Record struct {
 	Since      uint64 `json:"since,omitzero"`
 	RackSubnet string `json:"rack_subnet"` // IPv6 /56 from which sled subnets are allocated
 
-	Accepted uint64 `json:"generation"`                  // generation of the desired network config
+	Accepted uint64 `json:"generation"`                  // generation of the desired network config; during a trial, the last confirmed one
 	Written  uint64 `json:"written_generation,omitzero"` // last generation that every sled has written
 	Sealed   bool   `json:"sealed,omitzero"`             // a complete request was accepted, which fixes the join's network config
-	// the config generation that complete requests return; never changes once set
+	// Completed is the generation that complete requests return. It never changes once set.
 	Completed *uint64 `json:"completed_generation,omitzero"`
 	Resetting bool    `json:"resetting,omitzero"` // a reset has begun
 
 	Epoch uint64 `json:"epoch,omitzero"` // highest epoch ever started
-	// the next epoch gets a new secret, and stores this epoch's secret encrypted under it
+	// LastCommitted is the epoch whose secret the next epoch stores, encrypted under its own new
+	// secret.
 	LastCommitted *uint64 `json:"last_committed_epoch,omitzero"`
 	// Superseded lists the members of LastCommitted while a join works on a later epoch.
 	Superseded  []wire.Baseboard      `json:"superseded,omitzero"`
@@ -108,7 +103,7 @@ type Record struct {
 	Expunged []wire.Baseboard `json:"expunged,omitzero"`         // removed sleds that must still erase their rack state
 	// Left lists sleds removed earlier, which must erase their rack state if they reappear.
 	Left  []wire.Baseboard `json:"left,omitzero"`
-	Hives []Hive           `json:"hives,omitzero"` // the names under which member sleds also run as hives (hosts for workloads)
+	Hives []Hive           `json:"hives,omitzero"` // the hives that run on member sleds
 
 	Rest map[string]jsontext.Value `json:",embed"` // unknown JSON fields, preserved for newer releases
 }

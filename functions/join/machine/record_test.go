@@ -27,20 +27,20 @@ func fullRecord() *Record {
 	}
 }
 
-// The tests that begin with it lean on this: a member that a record gains has to be in it, too.
-func TestFullRecord_HasEveryMember(t *testing.T) {
+// The tests that use fullRecord rely on it setting every field, including new ones.
+func TestFullRecord_SetsEveryField(t *testing.T) {
 	var m map[string]jsontext.Value
 	if err := json.Unmarshal(encodeRecord(fullRecord()), &m); err != nil {
 		t.Fatal(err)
 	}
 	for f := range reflect.TypeFor[Record]().Fields() {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && m[name] == nil {
-			t.Errorf("it has no %s", name)
+			t.Errorf("the full record does not set %s", name)
 		}
 	}
 }
 
-// What is written is read as it was: of every state, of the full record, and of one with members that we do not know.
+// A record survives a round trip in every state, with every field set, and with unknown fields.
 func TestRecord_RoundTrip(t *testing.T) {
 	full := fullRecord()
 	full.State, full.Peers = Preparing, full.Acked
@@ -57,15 +57,15 @@ func TestRecord_RoundTrip(t *testing.T) {
 		if string(encodeRecord(back)) != string(b) || string(encodeRecord(back.Clone())) != string(b) {
 			t.Errorf("\nwrote %s\n read %s", b, encodeRecord(back))
 		}
-		if missing := missingMembers(b, back); missing != "" {
-			t.Errorf("%s was lost of %s", missing, b)
+		if missing := missingField(b, back); missing != "" {
+			t.Errorf("field %s was lost from %s", missing, b)
 		}
 	}
 }
 
 // missingMembers returns the name of a JSON field of b that is missing or different when r is
 // encoded, or "" if there is none.
-func missingMembers(b []byte, r *Record) string {
+func missingField(b []byte, r *Record) string {
 	var m, again map[string]jsontext.Value
 	_ = json.Unmarshal(b, &m)
 	_ = json.Unmarshal(encodeRecord(r), &again)
@@ -77,51 +77,51 @@ func missingMembers(b []byte, r *Record) string {
 	return ""
 }
 
-// Members that we do not know survive every rewrite, and do not become part of another record.
-func TestRecord_UnknownMembersSurvive(t *testing.T) {
-	w := simulationOf(t, "a", "b", "c")
-	w.join("a", "b", "c")
-	text := strings.Replace(string(encodeRecord(w.rec)), "{", `{"colour":"red","n":9007199254740993,"x":{"b":[1,{"c":1e2}],"a":null},`, 1)
+// Unknown fields survive every rewrite, and do not leak into another record.
+func TestRecord_PreservesUnknownFields(t *testing.T) {
+	sim := simulationOf(t, "a", "b", "c")
+	sim.join("a", "b", "c")
+	text := strings.Replace(string(encodeRecord(sim.rec)), "{", `{"colour":"red","n":9007199254740993,"x":{"b":[1,{"c":1e2}],"a":null},`, 1)
 	r, err := decodeRecord([]byte(text))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.rec = r
-	for w.rec.State != AwaitingCompletion {
-		w.step(1)
+	sim.rec = r
+	for sim.rec.State != AwaitingCompletion {
+		sim.step(1)
 	}
-	if _, _, err := w.complete(); err != nil {
+	if _, _, err := sim.complete(); err != nil {
 		t.Fatal(err)
 	}
-	w.until(Completed)
-	if after := string(encodeRecord(w.rec)); !strings.HasSuffix(after, `,"colour":"red","n":9007199254740993,"x":{"b":[1,{"c":1e2}],"a":null}}`) {
-		t.Errorf("after the join it is %s", after)
+	sim.until(Completed)
+	if after := string(encodeRecord(sim.rec)); !strings.HasSuffix(after, `,"colour":"red","n":9007199254740993,"x":{"b":[1,{"c":1e2}],"a":null}}`) {
+		t.Errorf("after the join, the record is %s", after)
 	}
-	if b := string(encodeRecord(w.rec.Clone())); b != string(encodeRecord(w.rec)) {
-		t.Errorf("a copy is %s", b)
+	if b := string(encodeRecord(sim.rec.Clone())); b != string(encodeRecord(sim.rec)) {
+		t.Errorf("the copy is %s", b)
 	}
 }
 
-func TestRecord_ThatCannotBeReadIsAnError(t *testing.T) {
+func TestRecord_MalformedIsAnError(t *testing.T) {
 	for name, text := range map[string]string{
 		"nothing":             ``,
 		"null":                `null`,
 		"a list":              `[]`,
-		"cut short":           `{"state":"failed"`,
+		"truncated":           `{"state":"failed"`,
 		"no state":            `{"kind":"join"}`,
-		"state of nothing":    `{"state":"uninitialized"}`,
-		"a state of others":   `{"state":"task_panicked"}`,
+		"uninitialized state": `{"state":"uninitialized"}`,
+		"unknown state":       `{"state":"task_panicked"}`,
 		"in capitals":         `{"state":"STARTING"}`,
 		"a number for state":  `{"state":1}`,
-		"member twice":        `{"state":"failed","epoch":1,"epoch":2}`,
-		"unknown twice":       `{"state":"failed","x":1,"x":2}`,
+		"duplicate field":     `{"state":"failed","epoch":1,"epoch":2}`,
+		"duplicate unknown":   `{"state":"failed","x":1,"x":2}`,
 		"negative epoch":      `{"state":"failed","epoch":-1}`,
 		"an epoch too large":  `{"state":"failed","epoch":18446744073709551616}`,
 		"a fraction":          `{"state":"failed","epoch":1.5}`,
-		"trailing words":      `{"state":"failed"} x`,
-		"peers of text":       `{"state":"failed","peers":["a"]}`,
-		"a digest cut short":  `{"state":"failed","config":{"members":[[{"part_number":"p","serial_number":"s"},"00"]]}}`,
-		"silent since a word": `{"state":"failed","silent_since":"noon"}`,
+		"trailing text":       `{"state":"failed"} x`,
+		"peers as strings":    `{"state":"failed","peers":["a"]}`,
+		"a truncated digest":  `{"state":"failed","config":{"members":[[{"part_number":"p","serial_number":"s"},"00"]]}}`,
+		"invalid timestamp":   `{"state":"failed","silent_since":"noon"}`,
 		"no peers":            `{"state":"starting"}`,
 		"no coordinator":      `{"state":"trust_quorum_preparing"}`,
 		"broken UTF-8":        "{\"state\":\"failed\",\"message\":\"\xff\"}",
@@ -132,7 +132,7 @@ func TestRecord_ThatCannotBeReadIsAnError(t *testing.T) {
 	}
 }
 
-// A copy can be changed while the original is read.
+// Modifying a copy does not affect the original.
 func TestClone_SharesNothingThatIsChangedInPlace(t *testing.T) {
 	r := fullRecord()
 	r.State, r.Peers, r.Known = Preparing, r.Acked, slices.Clone(r.Acked)

@@ -14,8 +14,8 @@ import (
 	"muster/wire"
 )
 
-// disaster is a rack whose sleds die for good and are reinstalled, and whose record is restored to
-// any earlier revision, while an operator changes it.
+// disaster is a rack whose sleds fail permanently and are reinstalled, and whose record is restored
+// to any earlier revision, while an operator changes it.
 type disaster struct {
 	chaos
 	spares  []wire.Baseboard // free sleds that never fail
@@ -59,7 +59,7 @@ func (d *disaster) watchSleds() {
 	}
 }
 
-// destroy removes a sled's shares, by killing it for good or by reinstalling it.
+// destroy removes a sled's shares, by killing it permanently or by reinstalling it.
 func (d *disaster) destroy(s *modelSled, forGood bool) {
 	for c, holders := range d.shares {
 		d.shares[c] = subtract(holders, []wire.Baseboard{s.board})
@@ -253,7 +253,7 @@ func (d *disaster) run(rt *rapid.T) {
 	}
 	for round := 0; round == 0 || d.followAdvice(); round++ {
 		if round > 20 {
-			rt.Fatalf("epoch %d can be recovered, but the advice leads nowhere: %s\n%s", keep.Epoch, (&story{simulation: d.simulation}).describe(), encodeRecord(d.rec))
+			rt.Fatalf("epoch %d can be recovered, but following the advice does not settle the rack: %s\n%s", keep.Epoch, (&story{simulation: d.simulation}).describe(), encodeRecord(d.rec))
 		}
 		for range 8 {
 			d.step(3)

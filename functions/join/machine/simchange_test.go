@@ -18,9 +18,9 @@ func (s *modelSled) rollBack() {
 }
 
 // tick rolls back the expired trials of all sleds, including silent ones.
-func (w *simulation) tick() {
-	for _, s := range w.sleds {
-		if s.trial != nil && s.trial.Until.MS <= w.now.UnixMilli() {
+func (sim *simulation) tick() {
+	for _, s := range sim.sleds {
+		if s.trial != nil && s.trial.Until.MS <= sim.now.UnixMilli() {
 			s.rollBack()
 		}
 	}
@@ -28,27 +28,27 @@ func (w *simulation) tick() {
 
 // identityWithClock returns a sled's identity, with its clock unless the sled runs an older
 // release.
-func (w *simulation) identityWithClock(b wire.Baseboard) *wire.Identity {
-	id := w.sleds[b].identity()
-	if !w.sleds[b].old {
-		id.Clock = &wire.SledClock{MS: w.now.UnixMilli()}
+func (sim *simulation) identityWithClock(b wire.Baseboard) *wire.Identity {
+	id := sim.sleds[b].identity()
+	if !sim.sleds[b].old {
+		id.Clock = &wire.SledClock{MS: sim.now.UnixMilli()}
 	}
 	return id
 }
 
-func (w *simulation) identities() []SledReply {
-	return w.ask(w.rec, w.rec.Participants(), wire.SledIdentity)
+func (sim *simulation) identities() []SledReply {
+	return sim.ask(sim.rec, sim.rec.Participants(), wire.SledIdentity)
 }
 
 // ask returns the replies of the given sleds, and of all others that announce the rack of r.
-func (w *simulation) ask(r *Record, sleds []wire.Baseboard, op string) (all []SledReply) {
-	for _, b := range w.boards() {
-		switch s := w.sleds[b]; {
+func (sim *simulation) ask(r *Record, sleds []wire.Baseboard, op string) (all []SledReply) {
+	for _, b := range sim.boards() {
+		switch s := sim.sleds[b]; {
 		case s.silent && slices.Contains(sleds, b):
 			all = append(all, Silent(SledRequest{To: b, Op: op}))
 		case !s.silent && (slices.Contains(sleds, b) || r.Exists() && s.rackID == r.RackID):
-			a := s.answer(w, op, nil)
-			a.Identity = w.identityWithClock(b)
+			a := s.answer(sim, op, nil)
+			a.Identity = sim.identityWithClock(b)
 			all = append(all, a)
 		}
 	}
@@ -57,55 +57,55 @@ func (w *simulation) ask(r *Record, sleds []wire.Baseboard, op string) (all []Sl
 
 // members collects the sleds' identities for a members request. It returns a function that applies
 // the request, so that a test can run other events in between.
-func (w *simulation) members(peers []wire.Baseboard) func() (bool, error) {
-	base, answers := w.rec, w.identities()
+func (sim *simulation) members(peers []wire.Baseboard) func() (bool, error) {
+	base, replies := sim.rec, sim.identities()
 	peers = slices.SortedFunc(slices.Values(peers), wire.Baseboard.Compare)
 	return func() (bool, error) {
-		return w.update(func(doc *Record) (bool, error) {
-			changed, err := doc.SetMembers(base, peers, answers, w.now)
-			w.rescued = w.rescued || changed && !doc.Joined()
+		return sim.update(func(doc *Record) (bool, error) {
+			changed, err := doc.SetMembers(base, peers, replies, sim.now)
+			sim.rescued = sim.rescued || changed && !doc.Joined()
 			return changed, err
 		})
 	}
 }
 
-func (w *simulation) configure(c *wire.RackNetworkConfig, within time.Duration) (bool, error) {
-	if err := w.rec.At(w.now).Behind(w.identities()); err != nil {
+func (sim *simulation) configure(c *wire.RackNetworkConfig, within time.Duration) (bool, error) {
+	if err := sim.rec.At(sim.now).Behind(sim.identities()); err != nil {
 		return false, err
 	}
-	if err := CheckTrialSupport(w.identities()); err != nil && within > 0 {
+	if err := CheckTrialSupport(sim.identities()); err != nil && within > 0 {
 		return false, err
 	}
-	base, generation := w.rec.At(w.now), uint64(0)
-	if !rackconfig.Same(c, w.configs[base.CurrentGeneration()]) {
-		for generation = base.HighestGeneration() + 1; w.restored && w.configs[generation] != nil; generation++ {
+	base, generation := sim.rec.At(sim.now), uint64(0)
+	if !rackconfig.Same(c, sim.configs[base.CurrentGeneration()]) {
+		for generation = base.HighestGeneration() + 1; sim.restored && sim.configs[generation] != nil; generation++ {
 		}
 	}
-	changed, err := w.update(func(doc *Record) (bool, error) { return doc.Configure(base, generation, within, w.now) })
+	changed, err := sim.update(func(doc *Record) (bool, error) { return doc.Configure(base, generation, within, sim.now) })
 	if changed && generation != 0 {
-		if w.configs[generation] != nil {
-			w.t.Fatalf("generation %d is used again", generation)
+		if sim.configs[generation] != nil {
+			sim.t.Fatalf("generation %d is used again", generation)
 		}
-		w.configs[generation], w.backups[len(w.backups)-1].configs[generation] = c, c
+		sim.configs[generation], sim.backups[len(sim.backups)-1].configs[generation] = c, c
 	}
 	return changed, err
 }
 
-func (w *simulation) confirm(generation uint64) (bool, error) {
-	return w.update(func(doc *Record) (bool, error) { return doc.Confirm(generation, w.now) })
+func (sim *simulation) confirm(generation uint64) (bool, error) {
+	return sim.update(func(doc *Record) (bool, error) { return doc.Confirm(generation, sim.now) })
 }
 
 // announce simulates sled discovery for one sled: a removed sled is ordered to erase its state. A
 // duplicate of the order stays in flight.
-func (w *simulation) announce(s *modelSled) {
-	base := w.rec
-	if s.silent || !base.Stray(s.board) || base.Behind(w.identities()) != nil {
+func (sim *simulation) announce(s *modelSled) {
+	base := sim.rec
+	if s.silent || !base.Stray(s.board) || base.Behind(sim.identities()) != nil {
 		return
 	}
-	r := &round{base: base, asks: base.Dismiss([]wire.Baseboard{s.board}), answers: map[int]SledReply{}}
-	w.inFlight = append(w.inFlight, &message{to: s.board, round: r, body: r.asks[0].Body})
-	answer := s.answer(w, wire.SledReset, r.asks[0].Body)
-	_, _ = w.update(func(doc *Record) (bool, error) { return doc.Dismissed(base, []SledReply{answer}), nil })
+	r := &round{base: base, requests: base.Dismiss([]wire.Baseboard{s.board}), replies: map[int]SledReply{}}
+	sim.inFlight = append(sim.inFlight, &message{to: s.board, round: r, body: r.requests[0].Body})
+	answer := s.answer(sim, wire.SledReset, r.requests[0].Body)
+	_, _ = sim.update(func(doc *Record) (bool, error) { return doc.Dismissed(base, []SledReply{answer}), nil })
 }
 
 // doChange runs the story commands that concern changes to a joined rack; see TestStories.

@@ -14,26 +14,26 @@ type backup struct {
 }
 
 // latestBackup returns a backup of the present state.
-func (w *simulation) latestBackup() backup { return backup{w.rec, maps.Clone(w.configs)} }
+func (sim *simulation) latestBackup() backup { return backup{sim.rec, maps.Clone(sim.configs)} }
 
 // restore replaces the control plane by one that was started from b.
-func (w *simulation) restore(b backup) {
-	w.rec, w.configs, w.since, w.restored = b.rec, maps.Clone(b.configs), w.now, true
-	w.older, w.rounds, w.inFlight = nil, map[int]*round{}, nil
+func (sim *simulation) restore(b backup) {
+	sim.rec, sim.configs, sim.since, sim.restored = b.rec, maps.Clone(b.configs), sim.now, true
+	sim.older, sim.rounds, sim.inFlight = nil, map[int]*round{}, nil
 }
 
 // observe returns the reply of join.status.
-func (w *simulation) observe() Status {
-	r := w.rec.At(w.now)
+func (sim *simulation) observe() Status {
+	r := sim.rec.At(sim.now)
 	s := Describe("r1", r)
-	s.Observe(r, w.identities())
+	s.Observe(r, sim.identities())
 	return s
 }
 
 // unrecorded returns the ID of a rack without a record, or "".
-func (w *simulation) unrecorded() string {
-	for _, b := range w.boards() {
-		if s := w.sleds[b]; !s.silent && s.committed != 0 && s.rackID != w.rec.RackID {
+func (sim *simulation) unrecorded() string {
+	for _, b := range sim.boards() {
+		if s := sim.sleds[b]; !s.silent && s.committed != 0 && s.rackID != sim.rec.RackID {
 			return s.rackID
 		}
 	}
@@ -41,27 +41,27 @@ func (w *simulation) unrecorded() string {
 }
 
 // adopt runs an adopt request to its end, for the unrecorded rack if there is one.
-func (w *simulation) adopt(force bool) (bool, error) {
-	w.t.Helper()
-	base, id := w.rec.At(w.now), w.unrecorded()
+func (sim *simulation) adopt(force bool) (bool, error) {
+	sim.t.Helper()
+	base, id := sim.rec.At(sim.now), sim.unrecorded()
 	if id == "" {
 		id = base.RackID
 	}
-	a, err := Adopt(base, Fresh{w.newID(), id}, w.ask(base, w.boards(), wire.SledRackState), force)
+	a, err := Adopt(base, Fresh{sim.newID(), id}, sim.ask(base, sim.boards(), wire.SledRackState), force)
 	if err != nil {
 		return false, err
 	}
 	generation := uint64(0)
 	if n := a.Network; n != nil && a.Needed() {
-		if generation = n.Generation; a.Disputed || w.configs[generation] != nil && !rackconfig.Same(w.configs[generation], n.Config) {
-			for generation = a.Highest + 1; w.configs[generation] != nil; generation++ {
+		if generation = n.Generation; a.Disputed || sim.configs[generation] != nil && !rackconfig.Same(sim.configs[generation], n.Config) {
+			for generation = a.Highest + 1; sim.configs[generation] != nil; generation++ {
 			}
 		}
-		w.configs[generation] = n.Config
+		sim.configs[generation] = n.Config
 	}
-	w.restored = w.restored || a.Needed()
-	changed, err := w.update(func(doc *Record) (bool, error) {
-		next := doc.At(w.now).Clone()
+	sim.restored = sim.restored || a.Needed()
+	changed, err := sim.update(func(doc *Record) (bool, error) {
+		next := doc.At(sim.now).Clone()
 		changed, err := a.Apply(next, generation)
 		if changed {
 			*doc = *next
@@ -69,8 +69,8 @@ func (w *simulation) adopt(force bool) (bool, error) {
 		return changed, err
 	})
 	for _, commit := range a.Commits() {
-		if s := w.sleds[commit.To]; s.answer(w, commit.Op, commit.Body).Err == nil {
-			w.recordSuccess(s, commit.Body.(recommit).Commit)
+		if s := sim.sleds[commit.To]; s.answer(sim, commit.Op, commit.Body).Err == nil {
+			sim.recordSuccess(s, commit.Body.(recommit).Commit)
 		}
 	}
 	return changed, err

@@ -11,12 +11,12 @@ import (
 	"muster/wire"
 )
 
-// modelSled is an in-memory model of a sled (server). It follows the protocol rules of package
-// edge/sled, without networking, disk or cryptography. Its state survives a restart.
+// modelSled is an in-memory model of a sled. It follows the protocol rules of package edge/sled,
+// without networking, disk or cryptography. Its state survives a restart.
 type modelSled struct {
 	board  wire.Baseboard
 	silent bool           // neither replies nor sends
-	dead   bool           // silent for good
+	dead   bool           // permanently silent
 	broken map[string]int // number of requests still to fail, by op
 	text   func() string  // generates the error text of those failures; nil for a fixed text
 
@@ -80,8 +80,8 @@ func (s *modelSled) highest() (epoch uint64) {
 func (s *modelSled) foreign(rackID string) bool { return s.rackID != "" && s.rackID != rackID }
 
 // answer executes a request and returns the reply.
-func (s *modelSled) answer(w *simulation, op string, body any) SledReply {
-	w.tick()
+func (s *modelSled) answer(sim *simulation, op string, body any) SledReply {
+	sim.tick()
 	out := SledReply{From: s.board, Op: op}
 	if s.broken[op] > 0 {
 		s.broken[op]--
@@ -108,14 +108,14 @@ func (s *modelSled) answer(w *simulation, op string, body any) SledReply {
 	case startRequest:
 		out.Err = s.start(b)
 	case wire.SledNetworkConfig:
-		out.Err = s.configure(b, w.now)
+		out.Err = s.configure(b, sim.now)
 	case wire.SledForget:
 		out.Err = s.reset(b)
 	default:
-		w.t.Fatalf("a sled was asked %s with %T", op, body)
+		sim.t.Fatalf("a sled was asked %s with %T", op, body)
 	}
 	if out.Err != nil && out.Err.Code == wire.EpochConflict {
-		w.conflicts++
+		sim.conflicts++
 	}
 	return out
 }
@@ -167,9 +167,9 @@ func (s *modelSled) reconfigure(m quorum.Reconfigure) *wire.Error {
 	switch highest := s.highest(); {
 	case quorum.CheckEpoch("epoch", m.Epoch) != nil, quorum.CheckMembers("members", m.Members) != nil,
 		quorum.CheckThreshold("threshold", m.Threshold, len(m.Members)) != nil, m.LastCommittedEpoch != nil && (last < 1 || last >= m.Epoch):
-		return wire.Invalid("", "no quorum can be made of it")
+		return wire.Invalid("", "invalid quorum")
 	case s.foreign(m.RackID):
-		return wire.Errorf(wire.WrongRack, "of another rack")
+		return wire.Errorf(wire.WrongRack, "in another rack")
 	case !slices.Contains(m.Members, s.board):
 		return wire.Errorf(wire.NotMember, "not a member")
 	case m.Epoch < highest:
@@ -206,7 +206,7 @@ func (s *modelSled) prepare(c *quorum.Configuration, key int) *wire.Error {
 	case c.Validate() != nil:
 		return wire.Invalid("config", "not valid")
 	case s.foreign(c.RackID):
-		return wire.Errorf(wire.WrongRack, "of another rack")
+		return wire.Errorf(wire.WrongRack, "in another rack")
 	case !slices.Contains(c.Baseboards(), s.board):
 		return wire.Errorf(wire.NotMember, "not a member")
 	case c.Epoch < s.highest():
@@ -230,7 +230,7 @@ func (s *modelSled) prepare(c *quorum.Configuration, key int) *wire.Error {
 func (s *modelSled) commit(m quorum.Commit) *wire.Error {
 	switch {
 	case s.foreign(m.RackID):
-		return wire.Errorf(wire.WrongRack, "of another rack")
+		return wire.Errorf(wire.WrongRack, "in another rack")
 	case s.commits[m.Epoch]:
 		return nil
 	case m.Epoch < s.highest():
@@ -250,7 +250,7 @@ func (s *modelSled) markCommitted(epoch uint64) {
 func (s *modelSled) recommit(m recommit) *wire.Error {
 	switch {
 	case s.foreign(m.RackID):
-		return wire.Errorf(wire.WrongRack, "of another rack")
+		return wire.Errorf(wire.WrongRack, "in another rack")
 	case s.committed == m.Epoch, s.committed < m.Epoch && s.configs[m.Epoch] == nil:
 		return nil
 	case s.committed != m.last:
@@ -265,13 +265,13 @@ func (s *modelSled) recommit(m recommit) *wire.Error {
 
 // givesShare reports whether the sled gives its share of c to the requester. It commits c if only
 // the requester has.
-func (s *modelSled) givesShare(w *simulation, c *quorum.Configuration, requester *modelSled) bool {
+func (s *modelSled) givesShare(sim *simulation, c *quorum.Configuration, requester *modelSled) bool {
 	if s.silent || s.configs[c.Epoch] != c {
 		return false
 	}
 	if c.Epoch > s.committed && requester.commits[c.Epoch] {
 		s.markCommitted(c.Epoch)
-		w.recordSuccess(s, quorum.Commit{RackID: c.RackID, Epoch: c.Epoch})
+		sim.recordSuccess(s, quorum.Commit{RackID: c.RackID, Epoch: c.Epoch})
 	}
 	return s == requester || s.commits[c.Epoch] && slices.Contains(s.configs[s.committed].Baseboards(), requester.board)
 }
@@ -280,7 +280,7 @@ func (s *modelSled) start(m startRequest) *wire.Error {
 	b := m.Body
 	switch {
 	case s.foreign(b.RackID):
-		return wire.Errorf(wire.WrongRack, "of another rack")
+		return wire.Errorf(wire.WrongRack, "in another rack")
 	case !s.commits[m.epoch]:
 		return wire.Errorf(wire.NotPrepared, "not committed")
 	case s.started != nil && *s.started != b:
@@ -295,7 +295,7 @@ func (s *modelSled) configure(m wire.SledNetworkConfig, now time.Time) *wire.Err
 	case s.rackID == "":
 		return wire.Errorf(wire.NotPrepared, "of no rack")
 	case s.foreign(m.RackID):
-		return wire.Errorf(wire.WrongRack, "of another rack")
+		return wire.Errorf(wire.WrongRack, "in another rack")
 	case !s.commits[m.Epoch]:
 		return wire.Errorf(wire.NotPrepared, "not committed")
 	case m.Generation < s.generation:
@@ -321,7 +321,7 @@ func (s *modelSled) reset(m wire.SledForget) *wire.Error {
 		return wire.Errorf(wire.StaleEpoch, "there is a higher epoch")
 	}
 	if s.foreign(m.RackID) {
-		return wire.Errorf(wire.WrongRack, "of another rack")
+		return wire.Errorf(wire.WrongRack, "in another rack")
 	}
 	s.wipe()
 	return nil

@@ -7,21 +7,17 @@ import (
 	"muster/wire"
 )
 
-// Status is the reply of join.status: the state of a rack of sleds (servers), with the fields that
-// apply to that state. A rack is set up either by joining an existing cluster or by being
-// initialized on its own. The flat layout is fixed by the API. Pointers to slices and maps
-// distinguish "empty" from "not applicable in this state".
-//
-// The trust quorum is the set of sleds that hold shares of the rack's secret. Each distribution of
-// shares is an epoch: one sled, the coordinator, creates the shares, and the sleds first prepare
-// (store) and then commit them. A sled is identified by its baseboard (part and serial number).
+// Status is the reply of join.status: the state of a rack, with the fields that apply to that
+// state. A rack is set up either by joining an existing cluster or by being initialized on its own.
+// The flat layout is fixed by the API. Pointers to slices and maps distinguish "empty" from "not
+// applicable in this state".
 type Status struct {
 	State             State            `json:"state"`
 	Rack              string           `json:"rack"`
 	ID                string           `json:"id,omitzero"`
 	Message           string           `json:"message,omitzero"`
-	Generation        uint64           `json:"generation,omitzero"`         // version of the network config in force
-	WrittenGeneration uint64           `json:"written_generation,omitzero"` // last version that every sled has written
+	Generation        uint64           `json:"generation,omitzero"`         // of the current network config
+	WrittenGeneration uint64           `json:"written_generation,omitzero"` // last generation that every sled has written
 	Missing           []wire.Baseboard `json:"missing,omitzero"`            // sleds that the rack is waiting for
 	Problems          []sledProblem    `json:"problems,omitzero"`
 
@@ -66,9 +62,8 @@ type startState struct {
 	LastError string `json:"last_error,omitzero"`
 }
 
-// Describe builds the status of the named rack from its record. Status.State is r.Shown(), the
-// state that users see, and not r.State, which during a membership or network change is the step of
-// that change. r.Peers are the desired members.
+// Describe builds the status of the named rack from its record. Status.State is r.VisibleState(),
+// not r.State, which during a membership or network change is the step of that change.
 func Describe(rack string, r *Record) Status {
 	if !r.Exists() {
 		return Status{State: Uninitialized, Rack: rack}
@@ -97,7 +92,7 @@ func Describe(rack string, r *Record) Status {
 		s.TransientErrors, s.FatalErrors = &transient, &map[string]string{}
 		s.Missing = subtract(r.Peers, r.Committed)
 	case ConfiguringNetwork, AwaitingConfirmation:
-		s.Missing = subtract(r.Peers, r.Network) // r.Network: peers that wrote the current network config
+		s.Missing = subtract(r.Peers, r.Network)
 	case Starting:
 		s.Missing = r.Peers
 	case Requested, StartingAgents, AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
@@ -134,7 +129,7 @@ func (s Status) withChange(r *Record) Status {
 	if rejoining := r.rejoiningPeers(); len(rejoining) > 0 {
 		c.Missing = rejoining
 	}
-	if t := r.trial(); t != nil { // a network config that is rolled back unless confirmed by t.Before
+	if t := r.trial(); t != nil {
 		c.ConfirmBefore = &t.Before
 	}
 	return Status{

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/go-json-experiment/json" // which writes replies, and leaves out other members than encoding/json
+	"github.com/go-json-experiment/json" // encodes the replies; omits different fields than encoding/json
 
 	"muster/wire"
 )
@@ -75,7 +75,7 @@ func (all schemas) check(at string, s schema, v any) []string {
 				return nil
 			}
 		}
-		return wrong("is none of the %d that there are: %v", len(s.OneOf), v)
+		return wrong("matches none of the %d alternatives: %v", len(s.OneOf), v)
 	}
 	switch x := v.(type) {
 	case map[string]any:
@@ -84,7 +84,7 @@ func (all schemas) check(at string, s schema, v any) []string {
 		}
 		for _, name := range s.Required {
 			if _, ok := x[name]; !ok {
-				problems = append(problems, wrong("%s is not there", name)...)
+				problems = append(problems, wrong("%s is missing", name)...)
 			}
 		}
 		for name, v := range x {
@@ -131,8 +131,9 @@ func asJSON(t *testing.T, r *Record) map[string]any {
 	return m
 }
 
-// Every status is what the reference says of its state, with every member that it names; what we add stands beside it.
-func TestStatus_IsTheReferencesForEveryState(t *testing.T) {
+// In every state, the status matches the reference schema and has all of its fields. Muster only
+// adds fields.
+func TestStatus_MatchesTheReferenceSchema(t *testing.T) {
 	all := readSchemas(t)
 	variants := map[string]schema{}
 	for _, s := range all["MultirackJoinServiceState"].OneOf {
@@ -166,7 +167,7 @@ func TestStatus_IsTheReferencesForEveryState(t *testing.T) {
 	}
 	for _, s := range ours {
 		if seen[string(s)] == nil {
-			t.Errorf("no status of %s was looked at", s)
+			t.Errorf("no status of %s was checked", s)
 		}
 	}
 }
@@ -174,27 +175,27 @@ func TestStatus_IsTheReferencesForEveryState(t *testing.T) {
 // statuses returns records in every state, including an epoch that follows a committed one.
 func statuses(t *testing.T) (all []*Record) {
 	for _, s := range situations {
-		w := simulationOf(t, "a", "b", "c", "d")
-		s.setUp(w)
-		all = append(all, w.rec)
+		sim := simulationOf(t, "a", "b", "c", "d")
+		s.setUp(sim)
+		all = append(all, sim.rec)
 	}
-	w := simulationOf(t, "a", "b", "c", "d")
-	w.join("a", "b", "c")
-	w.until(Committing)
-	w.silence("c")
-	w.step(1)
-	w.join("a", "b", "d")
+	sim := simulationOf(t, "a", "b", "c", "d")
+	sim.join("a", "b", "c")
+	sim.until(Committing)
+	sim.silence("c")
+	sim.step(1)
+	sim.join("a", "b", "d")
 	for _, s := range []State{Reconfiguring, Committing, StartingAgents} {
-		w.until(s)
-		all = append(all, w.rec)
+		sim.until(s)
+		all = append(all, sim.rec)
 	}
-	w.sleds[sledNamed("b")].broken[wire.SledStart] = 1
-	w.step(1)
-	return append(all, w.rec)
+	sim.sleds[sledNamed("b")].broken[wire.SledStart] = 1
+	sim.step(1)
+	return append(all, sim.rec)
 }
 
-// The members that the contract adds, where they apply, and none elsewhere.
-func TestStatus_MembersByState(t *testing.T) {
+// The fields that the contract adds appear only in the states to which they apply.
+func TestStatus_FieldsByState(t *testing.T) {
 	const of = " rack state"
 	want := map[string]string{
 		"nothing":                       of,
@@ -217,37 +218,37 @@ func TestStatus_MembersByState(t *testing.T) {
 		if want[s.name] == "" {
 			continue
 		}
-		w := simulationOf(t, "a", "b", "c", "d")
-		s.setUp(w)
+		sim := simulationOf(t, "a", "b", "c", "d")
+		s.setUp(sim)
 		names := strings.Fields(want[s.name])
 		slices.Sort(names)
-		if got := slices.Sorted(maps.Keys(asJSON(t, w.rec))); !slices.Equal(got, names) {
+		if got := slices.Sorted(maps.Keys(asJSON(t, sim.rec))); !slices.Equal(got, names) {
 			t.Errorf("%s:\n got %v\nwant %v", s.name, got, names)
 		}
 	}
 }
 
-// An error of a sled's agent is shown until it has started, and beside it who has.
+// The status shows which agents have started, and the last error of each that has not.
 func TestStatus_LastErrorUntilStarted(t *testing.T) {
-	w := simulationOf(t, "a", "b", "c")
-	w.join("a", "b", "c")
-	w.until(StartingAgents)
-	w.sleds[sledNamed("b")].broken[wire.SledStart] = 1
-	w.silence("c")
-	w.step(1)
-	got := fmt.Sprint(asJSON(t, w.rec)["sleds"])
+	sim := simulationOf(t, "a", "b", "c")
+	sim.join("a", "b", "c")
+	sim.until(StartingAgents)
+	sim.sleds[sledNamed("b")].broken[wire.SledStart] = 1
+	sim.silence("c")
+	sim.step(1)
+	got := fmt.Sprint(asJSON(t, sim.rec)["sleds"])
 	for i, want := range []string{
 		"start_state:map[type:started]",
 		"start_state:map[last_error:Internal: it is broken type:in_progress]",
 		"start_state:map[last_error:Unavailable: no answer type:in_progress]",
 	} {
-		id := fmt.Sprintf("sled_id:%s sled_subnet:map[net:fd00:1122:3344:20%d::/64]", w.rec.Sleds[i].ID, i+1)
+		id := fmt.Sprintf("sled_id:%s sled_subnet:map[net:fd00:1122:3344:20%d::/64]", sim.rec.Sleds[i].ID, i+1)
 		if !strings.Contains(got, want) || !strings.Contains(got, id) {
 			t.Errorf("no %s or %s in %s", want, id, got)
 		}
 	}
-	w.step(1)
-	if got := Describe("r1", w.rec); names(got.Missing) != "c" || got.Sleds[1].StartState != (startState{Type: "started"}) {
+	sim.step(1)
+	if got := Describe("r1", sim.rec); names(got.Missing) != "c" || got.Sleds[1].StartState != (startState{Type: "started"}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -268,9 +269,9 @@ func TestOperation_OfEverySituation(t *testing.T) {
 		"initialize failed":    {Status: "initialization_failed", ID: "1", Message: "no room"},
 	}
 	for _, s := range situations {
-		if w, ok := simulationOf(t, "a", "b", "c", "d"), want[s.name].Status != ""; ok {
-			s.setUp(w)
-			if got := Operation(w.rec); got != want[s.name] {
+		if sim, ok := simulationOf(t, "a", "b", "c", "d"), want[s.name].Status != ""; ok {
+			s.setUp(sim)
+			if got := Operation(sim.rec); got != want[s.name] {
 				t.Errorf("%s: %+v", s.name, got)
 			}
 		}

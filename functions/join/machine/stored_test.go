@@ -14,14 +14,14 @@ import (
 	"muster/wire"
 )
 
-// Whatever is stored of a rack, it is refused as a whole or can be worked with: a panic would end each replica in turn.
-func TestRecord_Property_NoneThatIsReadPanics(t *testing.T) {
+// A stored record is either rejected or safe to process. A panic would crash each replica in turn.
+func TestRecord_Property_DecodedRecordNeverPanics(t *testing.T) {
 	var stored [][]byte
 	for _, s := range situations {
-		w := simulationOf(t, "a", "b", "c", "d")
-		s.setUp(w)
-		if w.rec.Exists() {
-			stored = append(stored, encodeRecord(w.rec))
+		sim := simulationOf(t, "a", "b", "c", "d")
+		s.setUp(sim)
+		if sim.rec.Exists() {
+			stored = append(stored, encodeRecord(sim.rec))
 		}
 	}
 	read := 0
@@ -42,7 +42,7 @@ func TestRecord_Property_NoneThatIsReadPanics(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r := tryRecord(value, func(a SledRequest) SledReply { return drawAnswer(t, a) }); r != nil {
+		if r := tryRecord(value, func(a SledRequest) SledReply { return drawReply(t, a) }); r != nil {
 			read++
 		}
 	})
@@ -51,7 +51,7 @@ func TestRecord_Property_NoneThatIsReadPanics(t *testing.T) {
 	}
 }
 
-func FuzzRecord_NoneThatIsReadPanics(f *testing.F) {
+func FuzzRecord_DecodedRecordNeverPanics(f *testing.F) {
 	for _, s := range States {
 		f.Add([]byte(`{"state":"` + string(s) + `"}`))
 	}
@@ -66,7 +66,7 @@ func FuzzRecord_NoneThatIsReadPanics(f *testing.F) {
 
 // tryRecord decodes a stored value and runs the state machine's operations on it. It returns nil if
 // the value cannot be decoded.
-func tryRecord(value []byte, answers func(SledRequest) SledReply) *Record {
+func tryRecord(value []byte, replies func(SledRequest) SledReply) *Record {
 	r, err := decodeRecord(value)
 	if err != nil {
 		return nil
@@ -78,7 +78,7 @@ func tryRecord(value []byte, answers func(SledRequest) SledReply) *Record {
 	for _, age := range []time.Duration{0, coordinatorTimeout} {
 		var got []SledReply
 		for _, a := range Plan(r, age) {
-			got = append(got, answers(a))
+			got = append(got, replies(a))
 		}
 		next := r.Clone()
 		ApplyReplies(r, next, got, time.Unix(1, 0), ids, age)
@@ -97,7 +97,7 @@ func tryRecord(value []byte, answers func(SledRequest) SledReply) *Record {
 }
 
 // drawAnswer draws a random reply to a request.
-func drawAnswer(t *rapid.T, a SledRequest) SledReply {
+func drawReply(t *rapid.T, a SledRequest) SledReply {
 	out := SledReply{From: a.To, Op: a.Op}
 	switch rapid.IntRange(0, 3).Draw(t, "answer") {
 	case 0:

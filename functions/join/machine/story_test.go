@@ -17,8 +17,8 @@ import (
 var updateStories = flag.Bool("update-stories", false, "rewrite testdata/*.txt with the actual results")
 
 // TestStories runs the scripts ("stories") in testdata/*.txt against a simulated rack. Each line is
-// a command, followed by " -> " and its expected output, if it has any. Sleds (servers) are named
-// by serial number.
+// a command, followed by " -> " and its expected output, if it has any. Sleds are named by serial
+// number.
 //
 //	sleds a b c              create these sleds
 //	start peers=a,b config=1 send start; omitted arguments keep their accepted value
@@ -45,7 +45,7 @@ var updateStories = flag.Bool("update-stories", false, "rewrite testdata/*.txt w
 //	announce a, old a        process a sled's announcement; make a sled run an older release
 //	backup, restore          save the record and its configs; return to them
 //	adopt [force]            send adopt
-//	observe                  like status, with what the sleds say of themselves
+//	observe                  like status, with the state that the sleds report
 //	subnets                  print each member's subnet number
 func TestStories(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
@@ -251,39 +251,39 @@ func (s *story) start(kind string, args []string) string {
 // summarize returns a one-line summary of the reply of join.status.
 func (s *story) summarize(st Status) string {
 	out := []string{string(st.State)}
-	say := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
+	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	if st.Config != nil {
-		say("epoch=%d coordinator=%s", st.Config.Epoch, st.Config.Coordinator.SerialNumber)
+		add("epoch=%d coordinator=%s", st.Config.Epoch, st.Config.Coordinator.SerialNumber)
 	}
 	if st.Epoch > 0 {
-		say("epoch=%d", st.Epoch)
+		add("epoch=%d", st.Epoch)
 	}
 	if st.LastCommittedEpoch != nil {
-		say("after=%d", *st.LastCommittedEpoch)
+		add("after=%d", *st.LastCommittedEpoch)
 	}
 	if st.AckedPrepares != nil {
-		say("acked=%s", names(*st.AckedPrepares))
+		add("acked=%s", names(*st.AckedPrepares))
 	}
 	if st.Acked != nil {
-		say("acked=%s", names(*st.Acked))
+		add("acked=%s", names(*st.Acked))
 	}
 	if len(st.Missing) > 0 {
-		say("missing=%s", names(st.Missing))
+		add("missing=%s", names(st.Missing))
 	}
 	if st.Generation > 0 {
-		say("gen=%d/%d", st.Generation, st.WrittenGeneration)
+		add("gen=%d/%d", st.Generation, st.WrittenGeneration)
 	}
 	for _, p := range st.Problems {
-		say("problem(%s)=%q", p.Baseboard.SerialNumber, p.Problem)
+		add("problem(%s)=%q", p.Baseboard.SerialNumber, p.Problem)
 	}
 	for _, a := range st.Sleds {
 		if a.StartState.LastError != "" {
-			say("last_error(%s)=%q", a.Baseboard.SerialNumber, a.StartState.LastError)
+			add("last_error(%s)=%q", a.Baseboard.SerialNumber, a.StartState.LastError)
 		}
 	}
 	out = append(out, changeOf(st)...)
 	if st.Message != "" {
-		say("%q", st.Message)
+		add("%q", st.Message)
 	}
 	return strings.Join(out, " ")
 }
@@ -291,15 +291,15 @@ func (s *story) summarize(st Status) string {
 // sendAndPrint runs the first half of a driver's step and describes its requests.
 func (s *story) sendAndPrint(driver int) string {
 	s.sendRequests(driver, s.rec)
-	asks := s.rounds[driver].asks
-	if len(asks) == 0 {
+	requests := s.rounds[driver].requests
+	if len(requests) == 0 {
 		return "nothing to do"
 	}
 	var out []string
-	for len(asks) > 0 {
-		op, to := asks[0].Op, []wire.Baseboard(nil)
-		for ; len(asks) > 0 && asks[0].Op == op; asks = asks[1:] {
-			to = append(to, asks[0].To)
+	for len(requests) > 0 {
+		op, to := requests[0].Op, []wire.Baseboard(nil)
+		for ; len(requests) > 0 && requests[0].Op == op; requests = requests[1:] {
+			to = append(to, requests[0].To)
 		}
 		out = append(out, op+" of "+names(to))
 	}
@@ -308,7 +308,7 @@ func (s *story) sendAndPrint(driver int) string {
 
 // writeAndPrint runs the second half of a driver's step and describes the resulting state.
 func (s *story) writeAndPrint(driver int) string {
-	if len(s.rounds[driver].asks) == 0 {
+	if len(s.rounds[driver].requests) == 0 {
 		delete(s.rounds, driver)
 		return ""
 	}
@@ -335,11 +335,11 @@ func (s *story) run() string {
 		if r := s.rounds[1]; s.write(1) {
 			same = 0
 		} else {
-			var answers []SledReply
-			for _, a := range r.answers {
-				answers = append(answers, a)
+			var replies []SledReply
+			for _, a := range r.replies {
+				replies = append(replies, a)
 			}
-			s.now = s.now.Add(Pace(s.rec, answers, same, s.age()))
+			s.now = s.now.Add(Pace(s.rec, replies, same, s.age()))
 			same++
 		}
 		if n := len(states); n == 0 || states[n-1] != string(s.rec.State) {

@@ -7,11 +7,9 @@ import (
 	"muster/wire"
 )
 
-// This file computes the waits and timeouts of the driver, the loop in package join that sends
-// rounds of requests (asks) to a rack's sleds (servers) and stores their replies (answers) in the
-// rack's Record. In the states Reconfiguring and Preparing, the driver polls the coordinator, the
-// sled that distributes shares of the rack's secret to the other members. A coordinator is suspect
-// once it has stopped giving usable replies.
+// This file computes the waits and timeouts of the driver in package join. In the states
+// Reconfiguring and Preparing, the driver polls the coordinator. A coordinator is suspect once it
+// has stopped giving usable replies.
 //
 // The parameter age is how long this process has worked on the current revision of the record.
 // Marking the coordinator as suspect writes a revision, so age then also measures how long it has
@@ -50,13 +48,13 @@ func (r *Record) Pause() time.Duration {
 }
 
 // RoundTimeout returns the timeout for one round of requests, or 0 to use the driver's default.
-func (r *Record) RoundTimeout(asks []SledRequest, age time.Duration) time.Duration {
+func (r *Record) RoundTimeout(requests []SledRequest, age time.Duration) time.Duration {
 	switch {
 	case r.coordinatorSuspect(): // end the round when the coordinator is due to be replaced
 		return max(coordinatorTimeout-age, retryInitial)
 	// The round also has requests to other members, and lasts until all have replied. Keep it
 	// short, so that a hung member does not delay detecting a hung coordinator.
-	case (r.State == Preparing || r.State == Reconfiguring) && len(asks) > 1:
+	case (r.State == Preparing || r.State == Reconfiguring) && len(requests) > 1:
 		return blockedPollMax
 	}
 	return 0
@@ -64,18 +62,18 @@ func (r *Record) RoundTimeout(asks []SledRequest, age time.Duration) time.Durati
 
 // Pace returns how long to wait after a round whose replies did not change the record. attempt
 // counts the earlier such rounds.
-func Pace(r *Record, answers []SledReply, attempt int, age time.Duration) time.Duration {
+func Pace(r *Record, replies []SledReply, attempt int, age time.Duration) time.Duration {
 	switch {
 	case r.State != Reconfiguring && r.State != Preparing:
 		return Retry(attempt)
 	case r.coordinatorSuspect():
 		return min(backoff.After(attempt, retryInitial, blockedPollMax), max(coordinatorTimeout-age, pollInitial))
 	}
-	for _, a := range answers {
-		// An error means that progress is blocked, except for Busy during a membership change
-		// (r.Change), when the coordinator is collecting the old shares. An identity request also
-		// indicates a delay, because it is sent only to members that have not acked their share in
-		// time. In both cases, poll less often.
+	for _, a := range replies {
+		// An error means that progress is blocked, except for Busy during a membership change, when
+		// the coordinator is collecting the old shares. An identity request also indicates a delay,
+		// because it is sent only to members that have not acked their share in time. In both
+		// cases, poll less often.
 		if a.Err != nil && (r.Change == nil || a.Err.Code != wire.Busy) || a.Op == wire.SledIdentity {
 			return backoff.After(attempt, retryInitial, blockedPollMax)
 		}

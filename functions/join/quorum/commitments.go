@@ -12,9 +12,8 @@ import (
 )
 
 // Commitments are the Feldman commitments to the polynomial with which [Split] divides a rack's
-// secret into Shamir shares, one for each member machine. There is one group element per
-// coefficient, so their number equals the threshold (the number of shares needed to recover the
-// secret).
+// secret into Shamir shares. There is one group element per coefficient, so their number equals the
+// threshold.
 //
 // Commitments are public. They allow a member to verify that its share lies on the polynomial, and
 // they reveal no more about the secret than a public key reveals about its private key. They prove

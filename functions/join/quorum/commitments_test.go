@@ -8,7 +8,7 @@ import (
 	"github.com/cloudflare/circl/secretsharing"
 )
 
-func TestCommitments_HoldAsCirclSays(t *testing.T) {
+func TestCommitments_AgreeWithCircl(t *testing.T) {
 	line, err := randomPolynomial(rand.Reader, 3)
 	if err != nil {
 		t.Fatal(err)

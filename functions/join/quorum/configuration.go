@@ -9,11 +9,8 @@ import (
 	"muster/wire"
 )
 
-// A Configuration describes a rack's trust quorum, the sleds (machines) that hold Shamir shares of
-// the rack's secret, in one epoch. An epoch is a numbered version of the members, with its own
-// secret. Each sled is identified by its baseboard, that is, its part and serial number. A
-// Configuration is not confidential: it holds shares only as digests, and secrets only
-// encrypted. Its JSON form is
+// A Configuration describes a rack's trust quorum in one epoch. A Configuration is not
+// confidential: it holds shares only as digests, and secrets only encrypted. Its JSON form is
 //
 //	{"rack_id":"9bb7…","epoch":1,"coordinator":{…},"members":[[{…},"650973…"],…],
 //	 "threshold":2,"encrypted_rack_secrets":null}
@@ -34,8 +31,8 @@ type Configuration struct {
 	// Threshold is the number of shares needed to recover the secret. It must be the majority that
 	// the function [Threshold] returns for len(Members).
 	Threshold int `json:"threshold"`
-	// EncryptedRackSecrets holds the secrets of earlier committed (finalized) epochs, encrypted
-	// under this epoch's secret. It is nil if there are none.
+	// EncryptedRackSecrets holds the secrets of earlier committed epochs, encrypted under this
+	// epoch's secret. It is nil if there are none.
 	EncryptedRackSecrets *EncryptedRackSecrets `json:"encrypted_rack_secrets" jsonschema:"nullable"`
 }
 

@@ -36,7 +36,7 @@ func goldenConfig(t testing.TB) quorum.Configuration {
 	return c
 }
 
-func TestConfigurationJSONIsTheContracts(t *testing.T) {
+func TestConfigurationJSONMatchesTheContract(t *testing.T) {
 	c := goldenConfig(t)
 	got, err := json.Marshal(c)
 	if err != nil {
@@ -63,9 +63,9 @@ func TestConfigurationJSONIsTheContracts(t *testing.T) {
 	}
 }
 
-// With shares, secret and prior secrets: what is stored and sent today is read the
-// same tomorrow. All of it follows from the seed.
-func TestADealDoesNotChangeWithTheCode(t *testing.T) {
+// The seed determines the shares, the secret and the prior secrets. Their encoding must not change
+// between releases.
+func TestDealIsStableAcrossReleases(t *testing.T) {
 	deal, _ := secondEpoch(t)
 	if got, want := deal.Config.Digest().String(), "eed11af824647ee48dfea814e28e5916cb3268ef55be7ed1cc06fb190a958855"; got != want {
 		t.Errorf("configuration digest is %s, want %s", got, want)
@@ -83,7 +83,7 @@ func TestValidateNamesTheRule(t *testing.T) {
 		field  string
 	}{
 		"no rack":             {func(c *config) { c.RackID = "" }, quorum.RuleRackID, "rack_id"},
-		"rack is no name":     {func(c *config) { c.RackID = "a b" }, quorum.RuleRackID, "rack_id"},
+		"invalid rack ID":     {func(c *config) { c.RackID = "a b" }, quorum.RuleRackID, "rack_id"},
 		"epoch 0":             {func(c *config) { c.Epoch = 0 }, quorum.RuleEpoch, "epoch"},
 		"epoch 2^63":          {func(c *config) { c.Epoch = 1 << 63 }, quorum.RuleEpoch, "epoch"},
 		"threshold 0":         {func(c *config) { c.Threshold = 0 }, quorum.RuleThreshold, "threshold"},
@@ -117,7 +117,7 @@ func TestValidateNamesTheRule(t *testing.T) {
 	}
 }
 
-func TestValidateReportsEverythingAtOnce(t *testing.T) {
+func TestValidateReportsAllViolations(t *testing.T) {
 	var got []quorum.Rule
 	for _, e := range quorum.Broken((quorum.Configuration{}).Validate()) {
 		got = append(got, e.Rule)
@@ -129,7 +129,7 @@ func TestValidateReportsEverythingAtOnce(t *testing.T) {
 	}
 }
 
-func TestEqualSeesEveryField(t *testing.T) {
+func TestEqualComparesEveryField(t *testing.T) {
 	same := func() quorum.Configuration {
 		c := goldenConfig(t)
 		c.EncryptedRackSecrets = &quorum.EncryptedRackSecrets{Salt: make([]byte, 32), Data: make([]byte, 56)}
@@ -152,7 +152,7 @@ func TestEqualSeesEveryField(t *testing.T) {
 		c := same()
 		change(&c)
 		if c.Equal(same()) || same().Equal(c) || c.Digest() == same().Digest() {
-			t.Errorf("another %s goes unseen", name)
+			t.Errorf("a different %s is not detected", name)
 		}
 	}
 }
@@ -186,12 +186,12 @@ func TestMembersAreReadStrictly(t *testing.T) {
 			t.Errorf("%s: passed", bad)
 		}
 		if m != was {
-			t.Errorf("%s: refused, and yet changed", bad)
+			t.Errorf("%s: rejected, but the member was modified", bad)
 		}
 	}
 }
 
-// Whatever passes is what we would have written ourselves.
+// Every accepted configuration survives a round trip through its canonical encoding.
 func FuzzConfigurationJSON(f *testing.F) {
 	f.Add([]byte(golden))
 	f.Add([]byte(strings.ToUpper(golden)))
@@ -210,7 +210,7 @@ func FuzzConfigurationJSON(f *testing.F) {
 		first := c.Canonical()
 		var again quorum.Configuration
 		if err := json.Unmarshal(first, &again); err != nil {
-			t.Fatalf("does not read what it wrote: %v\n%s", err, first)
+			t.Fatalf("cannot decode the canonical encoding: %v\n%s", err, first)
 		}
 		if !bytes.Equal(first, again.Canonical()) {
 			t.Fatalf("not canonical:\n%s\n%s", first, again.Canonical())
@@ -225,7 +225,7 @@ func FuzzConfigurationJSON(f *testing.F) {
 			t.Fatalf("valid: %s", first)
 		}
 		if _, err := quorum.Recover(c, nil); err == nil {
-			t.Fatal("a secret out of nothing")
+			t.Fatal("recovered a secret without shares")
 		}
 	})
 }

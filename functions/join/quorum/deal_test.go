@@ -66,7 +66,7 @@ func drawDeal(t *rapid.T) quorum.Deal {
 	n := rapid.IntRange(quorum.MinMembers, quorum.MaxMembers).Draw(t, "members")
 	seed := rapid.Byte().Draw(t, "seed")
 	p := plan(n)
-	p.Members = rapid.Permutation(p.Members).Draw(t, "asked in the order")
+	p.Members = rapid.Permutation(p.Members).Draw(t, "member order")
 	deal, err := quorum.Split(random(seed), p)
 	if err != nil {
 		t.Fatal(err)
@@ -104,7 +104,7 @@ func TestFewerMembersDoNotRecoverTheSecret(t *testing.T) {
 		if few == 0 {
 			return
 		}
-		// Nor by going around Recover: what the few shares interpolate to is something else.
+		// Interpolating the shares directly, without Recover, does not yield the secret either.
 		var points []secretsharing.Share
 		for _, s := range some {
 			id, value := group.Ristretto255.NewScalar(), group.Ristretto255.NewScalar()
@@ -119,12 +119,12 @@ func TestFewerMembersDoNotRecoverTheSecret(t *testing.T) {
 			t.Fatal(err)
 		}
 		if b, _ := guess.MarshalBinary(); bytes.Equal(b, deal.Secret.Reveal()) {
-			t.Fatalf("%d shares of %d gave the secret away", few, n)
+			t.Fatalf("%d shares of %d revealed the secret", few, n)
 		}
 	})
 }
 
-func TestAChangedShareIsCaughtByName(t *testing.T) {
+func TestModifiedShareIsRejectedWithItsMember(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		deal := drawDeal(t)
 		n := len(deal.Config.Members)
@@ -159,7 +159,7 @@ func TestAChangedShareIsCaughtByName(t *testing.T) {
 
 func errOf[A any](_ A, err error) error { return err }
 
-func TestRecoverNamesEverySledItRefuses(t *testing.T) {
+func TestRecoverNamesEveryRejectedSled(t *testing.T) {
 	deal := split(t, 1, plan(5))
 	other := split(t, 2, plan(5))
 	shares := maps.Clone(deal.Shares)
@@ -181,7 +181,7 @@ key share of 913-0000019:2FAKE009: not a member of the configuration`
 	}
 }
 
-func TestTooFewSharesSaysHowManyOfHowMany(t *testing.T) {
+func TestTooFewSharesErrorGivesTheCounts(t *testing.T) {
 	deal := split(t, 1, plan(9))
 	_, err := quorum.Recover(deal.Config, map[wire.Baseboard]quorum.Share{board(3): deal.Shares[board(3)]})
 	if want := "recover rack secret: have 1 key shares, need 5 of 9"; err == nil || err.Error() != want {
@@ -189,7 +189,7 @@ func TestTooFewSharesSaysHowManyOfHowMany(t *testing.T) {
 	}
 }
 
-// A coordinator at fault: the digests are right, the shares are not of one secret.
+// A faulty coordinator lists correct digests of shares that belong to different secrets.
 func TestSharesOfTwoSecretsUnderOneConfigurationAreRefused(t *testing.T) {
 	deal, other := split(t, 1, plan(5)), split(t, 2, plan(5))
 	shares := maps.Clone(deal.Shares)
@@ -217,7 +217,7 @@ func TestRecoverDoesNotTrustTheConfiguration(t *testing.T) {
 	}
 }
 
-func TestSplitUsesItsReaderAndNothingElse(t *testing.T) {
+func TestSplitUsesOnlyItsReaderForRandomness(t *testing.T) {
 	one, same, other := split(t, 1, plan(5)), split(t, 1, plan(5)), split(t, 2, plan(5))
 	if !one.Config.Equal(same.Config) || !one.Secret.Equal(same.Secret) {
 		t.Error("the same randomness gave another deal")
@@ -233,7 +233,7 @@ func TestSplitFailsWithItsReader(t *testing.T) {
 	if _, err := quorum.Split(iotest.ErrReader(broken), p); !errors.Is(err, broken) {
 		t.Errorf("first read: got %v", err)
 	}
-	// 2 coefficients of 64 bytes are there, the salt is not.
+	// The reader has enough bytes for 2 coefficients of 64 bytes, but not for the salt.
 	p.Epoch, p.Prior = 2, quorum.Secrets{1: split(t, 1, p).Secret}
 	short := bytes.NewReader(make([]byte, 130))
 	deal, err := quorum.Split(short, p)
@@ -255,14 +255,14 @@ func TestSplitDealsToMembersInBaseboardOrder(t *testing.T) {
 	}
 	for i, b := range boards(4) {
 		id := make([]byte, 32)
-		id[0] = byte(i + 1) // circl marshals scalars little end first
+		id[0] = byte(i + 1) // circl marshals scalars in little-endian order
 		if got := deal.Shares[b].Reveal()[:32]; !bytes.Equal(got, id) {
 			t.Errorf("%v has share id %x, want %x", b, got, id)
 		}
 	}
 }
 
-func TestSplitRefusesABrokenPlan(t *testing.T) {
+func TestSplitRejectsAnInvalidPlan(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*quorum.Plan)
 		rule   quorum.Rule
@@ -274,7 +274,7 @@ func TestSplitRefusesABrokenPlan(t *testing.T) {
 		"epoch 0":             {func(p *quorum.Plan) { p.Epoch = 0 }, quorum.RuleEpoch},
 		"epoch 2^63":          {func(p *quorum.Plan) { p.Epoch = 1 << 63 }, quorum.RuleEpoch},
 		"no rack":             {func(p *quorum.Plan) { p.RackID = "" }, quorum.RuleRackID},
-		"a secret to come": {func(p *quorum.Plan) {
+		"a later epoch's secret": {func(p *quorum.Plan) {
 			p.Prior = quorum.Secrets{1: split(t, 1, plan(3)).Secret}
 		}, quorum.RulePriorEpoch},
 	} {
@@ -285,12 +285,12 @@ func TestSplitRefusesABrokenPlan(t *testing.T) {
 			t.Errorf("%s: want %s, got %v", name, c.rule, err)
 		}
 		if len(deal.Shares) > 0 || !deal.Secret.IsZero() {
-			t.Errorf("%s: refused, and yet dealt", name)
+			t.Errorf("%s: rejected, but shares were returned", name)
 		}
 	}
 }
 
-func TestCommitmentsHoldEveryShareOfTheirDealAndNoOther(t *testing.T) {
+func TestCommitmentsVerifyOnlyTheSharesOfTheirDeal(t *testing.T) {
 	for _, n := range []int{3, 4, 32} {
 		deal, other := split(t, 1, plan(n)), split(t, 2, plan(n))
 		text, err := deal.Commitments.MarshalText()
@@ -298,7 +298,7 @@ func TestCommitmentsHoldEveryShareOfTheirDealAndNoOther(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(text) > 728 {
-			t.Errorf("%d members: %d characters do not fit the promise", n, len(text))
+			t.Errorf("%d members: %d characters exceed the documented limit", n, len(text))
 		}
 		var c quorum.Commitments
 		if err := c.UnmarshalText(text); err != nil {
@@ -317,7 +317,7 @@ func TestCommitmentsHoldEveryShareOfTheirDealAndNoOther(t *testing.T) {
 			t.Errorf("%d members: another threshold passed", n)
 		}
 		if c.Check(threshold, quorum.Share{}) == nil || (quorum.Commitments{}).Check(threshold, deal.Shares[board(1)]) == nil {
-			t.Errorf("%d members: nothing passed for something", n)
+			t.Errorf("%d members: a zero value passed", n)
 		}
 		if c.CheckSecret(deal.Secret) != nil || c.CheckSecret(other.Secret) == nil || c.CheckSecret(quorum.RackSecret{}) == nil {
 			t.Errorf("%d members: CheckSecret is wrong", n)
@@ -325,15 +325,15 @@ func TestCommitmentsHoldEveryShareOfTheirDealAndNoOther(t *testing.T) {
 	}
 }
 
-func TestCommitmentsRefuseOtherText(t *testing.T) {
+func TestCommitmentsRejectMalformedText(t *testing.T) {
 	good, _ := split(t, 1, plan(3)).Commitments.MarshalText()
 	for name, text := range map[string]string{
-		"empty":          "",
-		"no base64":      "*" + string(good[1:]),
-		"one element":    "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=",
-		"cut":            string(good[:44]),
-		"not of a group": strings.Repeat("/", 84) + "/w==",
-		"too long":       strings.Repeat("A", 732),
+		"empty":            "",
+		"no base64":        "*" + string(good[1:]),
+		"one element":      "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=",
+		"cut":              string(good[:44]),
+		"not in the group": strings.Repeat("/", 84) + "/w==",
+		"too long":         strings.Repeat("A", 732),
 	} {
 		var c quorum.Commitments
 		if err := c.UnmarshalText([]byte(text)); err == nil {

@@ -1,7 +1,6 @@
-// Package quorum implements the cryptography and validation of a rack's trust quorum. A rack is a
-// group of machines, called sleds. Its trust quorum is the set of sleds that hold Shamir shares of
-// one rack secret, which a majority of them can recover. Each secret and its membership belong to a
-// numbered epoch; changing the membership starts a new epoch with a new secret.
+// Package quorum implements the cryptography and validation of a rack's trust quorum. Each secret
+// and its membership belong to a numbered epoch; changing the membership starts a new epoch with a
+// new secret.
 //
 // Start reading at [Split] and [Recover]. The package has no state and does no I/O; callers pass in
 // the source of randomness.

@@ -9,9 +9,8 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// An ExchangeKey is the NATS curve key pair (xkey) with which a sled, one machine of a rack,
-// encrypts and decrypts shares in transit. A share is one sled's piece of the rack's secret, under
-// Shamir secret sharing. An ExchangeKey prints as "[hidden]". The zero value is not usable.
+// An ExchangeKey is the NATS curve key pair (xkey) with which a sled encrypts and decrypts shares
+// in transit. An ExchangeKey prints as "[hidden]". The zero value is not usable.
 type ExchangeKey struct {
 	redacted
 

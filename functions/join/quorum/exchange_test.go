@@ -50,8 +50,8 @@ func TestASealedShareOpensForItsMemberOnly(t *testing.T) {
 	}
 }
 
-// The contract, seen from a program that knows nkeys but not this package.
-func TestASealedShareIsTheContractsOnTheBus(t *testing.T) {
+// A program that uses nkeys, but not this package, can follow the contract to open a share.
+func TestSealedShareMatchesTheContract(t *testing.T) {
 	share := split(t, 1, plan(3)).Shares[board(2)]
 	coordinator := exchangeKey(t, 1)
 	member, err := nkeys.CreateCurveKeysWithRand(random(2))
@@ -72,7 +72,7 @@ func TestASealedShareIsTheContractsOnTheBus(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(got) != 64 || !bytes.Equal(got, share.Reveal()) {
-		t.Errorf("opens as %d other bytes", len(got))
+		t.Errorf("decrypted to %d different bytes", len(got))
 	}
 }
 
@@ -93,7 +93,7 @@ func TestAChangedSealedShareDoesNotOpen(t *testing.T) {
 	})
 }
 
-func TestWhatOpensIsStillNoShareUnlessItIs64Bytes(t *testing.T) {
+func TestOpenRejectsPlaintextThatIsNot64Bytes(t *testing.T) {
 	member := exchangeKey(t, 2)
 	sender, _ := nkeys.CreateCurveKeysWithRand(random(1))
 	from, _ := sender.PublicKey()
@@ -103,12 +103,12 @@ func TestWhatOpensIsStillNoShareUnlessItIs64Bytes(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := member.Open(base64.StdEncoding.EncodeToString(raw), from); err == nil || !got.IsZero() {
-			t.Errorf("%d bytes passed for a share", len(plain))
+			t.Errorf("%d bytes were accepted as a share", len(plain))
 		}
 	}
 }
 
-func TestKeysThatAreNoCurveKeys(t *testing.T) {
+func TestInvalidCurveKeysAreRejected(t *testing.T) {
 	k := exchangeKey(t, 1)
 	share := split(t, 1, plan(3)).Shares[board(1)]
 	user, _ := nkeys.FromRawSeed(nkeys.PrefixByteUser, make([]byte, 32))
@@ -116,7 +116,7 @@ func TestKeysThatAreNoCurveKeys(t *testing.T) {
 	seed, _ := k.Reveal()
 	for name, key := range map[string]string{
 		"empty":          "",
-		"a user's":       userKey,
+		"a user key":     userKey,
 		"a seed":         string(seed),
 		"changed":        k.Public()[:55] + "A",
 		"too long":       k.Public() + strings.Repeat("A", 8),
@@ -141,7 +141,7 @@ func TestKeysThatAreNoCurveKeys(t *testing.T) {
 	}
 }
 
-func TestExchangeKeysAreKeptBySeed(t *testing.T) {
+func TestExchangeKeyIsRestoredFromItsSeed(t *testing.T) {
 	k := exchangeKey(t, 1)
 	if err := quorum.CheckPublicKey(k.Public()); err != nil {
 		t.Error(err)
@@ -155,7 +155,7 @@ func TestExchangeKeysAreKeptBySeed(t *testing.T) {
 		t.Errorf("got %v, %v", back.Public(), err)
 	}
 	if exchangeKey(t, 1).Public() != k.Public() || exchangeKey(t, 2).Public() == k.Public() {
-		t.Error("the key does not follow from its randomness alone")
+		t.Error("the key is not determined by its reader")
 	}
 }
 

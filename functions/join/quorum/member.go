@@ -12,8 +12,7 @@ import (
 )
 
 // This file defines the member entries of a trust quorum configuration, their share digests, and
-// their JSON encoding. A trust quorum is the set of machines that each hold one Shamir share of a
-// rack's secret.
+// their JSON encoding.
 
 // A Digest is a SHA3-256 hash. Its text form is 64 hex digits, written in lower case and accepted
 // in either case.
@@ -43,9 +42,8 @@ func newDomainHash(purpose string) *sha3.SHA3 {
 	return h
 }
 
-// A Member is one sled (machine) in a [Configuration]. It holds the sled's baseboard, which
-// identifies the sled by part and serial number, and the digest of the sled's share of the rack
-// secret. In JSON it is a two-element array:
+// A Member is one sled in a [Configuration]. It holds the sled's baseboard and the digest of its
+// share. In JSON it is a two-element array:
 //
 //	[{"part_number":"…","serial_number":"…"},"<64 hex digits>"]
 type Member struct {

@@ -7,15 +7,12 @@ import (
 	"muster/wire"
 )
 
-// This file defines the request and reply bodies of the trust quorum protocol, which splits a
-// rack's secret into one share for each member sled (a machine of the rack). The control plane and
-// the sleds send them on the NATS subjects muster.sled.<part>.<serial>.<op>. The part and serial
-// number, a wire.Baseboard, identify the sled.
+// This file defines the request and reply bodies of the trust quorum protocol. The control plane
+// and the sleds send them on the NATS subjects muster.sled.<part>.<serial>.<op>.
 //
-// The protocol is a two-phase commit. For each epoch (a version of the rack secret and of the
-// membership), the control plane sends Reconfigure to one sled, the coordinator. The coordinator
-// sends every member its share of the secret in a Prepare. Once all members have acknowledged, the
-// control plane sends each of them a Commit.
+// The protocol is a two-phase commit. For each epoch, the control plane sends Reconfigure to the
+// coordinator. The coordinator sends every member its share of the secret in a Prepare. Once all
+// members have acknowledged, the control plane sends each of them a Commit.
 
 // Reconfigure instructs a sled to coordinate an epoch. The sled generates the secret, the shares
 // and the configuration, and sends prepare requests until all members have acknowledged or a higher

@@ -16,10 +16,8 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 )
 
-// Each sled (machine) of a rack holds one share of the rack's secret. Each time the set of sleds
-// changes, a new epoch starts with a new secret; it is committed once the sleds have adopted it. A
-// [Configuration] is the public description of one epoch. This file encrypts the secrets of earlier
-// epochs under the new secret, so that they remain recoverable.
+// This file encrypts the secrets of earlier epochs under the secret of a new epoch, so that they
+// remain recoverable.
 
 // Secrets maps the epochs of one rack to their rack secrets.
 type Secrets map[uint64]RackSecret

@@ -16,14 +16,14 @@ import (
 	"muster/wire"
 )
 
-// Over many epochs, some of them never committed, with changing members: whoever
-// recovers the newest secret has those of all committed epochs, and no others.
+// Over many epochs with changing members, some of them never committed, the newest secret decrypts
+// the secrets of all committed epochs, and no others.
 func TestTheNewestSecretOpensAllCommittedEpochs(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		dealt := quorum.Secrets{} // by epoch, committed ones only
 		var last *quorum.Deal     // the last committed one
 		var prior quorum.Secrets  // as its members recover it
-		pool := boards(12)        // sleds around
+		pool := boards(12)        // the available sleds
 		coordinator := pool[0]    // in all epochs
 		members := func(n int) []wire.Baseboard {
 			rest := rapid.Permutation(pool[1:]).Draw(t, "sleds")
@@ -130,7 +130,7 @@ func encrypt(t *testing.T, epoch uint64, secret quorum.RackSecret, plain []byte)
 	return &quorum.EncryptedRackSecrets{Salt: salt, Data: aead.Seal(nil, make([]byte, 12), plain, context)}
 }
 
-func TestPriorSecretsOfAnotherWriter(t *testing.T) {
+func TestDecryptPriorAgainstAnIndependentEncoder(t *testing.T) {
 	secret, prior := split(t, 1, plan(3)).Secret, split(t, 2, plan(3)).Secret
 	entry := func(epoch uint64) []byte {
 		return append(binary.BigEndian.AppendUint64(nil, epoch), prior.Reveal()...)
@@ -165,7 +165,7 @@ func TestNoPriorSecretsAreNull(t *testing.T) {
 	}
 }
 
-func TestEncryptPriorTakesEarlierEpochsOnly(t *testing.T) {
+func TestEncryptPriorAcceptsOnlyEarlierEpochs(t *testing.T) {
 	secret := split(t, 1, plan(3)).Secret
 	for name, prior := range map[string]quorum.Secrets{
 		"epoch 0":       {0: secret},

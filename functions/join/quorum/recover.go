@@ -13,10 +13,7 @@ import (
 	"muster/wire"
 )
 
-// This file reconstructs a rack's secret from its Shamir shares. The trust quorum is the set of the
-// rack's servers (members) that each hold one share. Members are identified by baseboard (part and
-// serial number). A Configuration lists the members, the digests of their shares, and the
-// threshold: the number of shares needed.
+// This file reconstructs a rack's secret from its Shamir shares.
 
 // A TooFewSharesError reports that [Recover] was given fewer shares than the threshold.
 type TooFewSharesError struct {
@@ -48,8 +45,7 @@ func Recover(c Configuration, shares map[wire.Baseboard]Share) (RackSecret, erro
 }
 
 // ErrUneven means that the shares are inconsistent: each matches its digest in the configuration,
-// but they do not lie on one polynomial. The coordinator, the member that generated them, is
-// faulty.
+// but they do not lie on one polynomial. The coordinator is faulty.
 var ErrUneven = errors.New("key shares are inconsistent: they do not belong to the same secret")
 
 func recoverSecret(c Configuration, shares map[wire.Baseboard]Share) (RackSecret, error) {

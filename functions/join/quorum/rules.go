@@ -7,10 +7,7 @@ import (
 	"muster/wire"
 )
 
-// This file holds the validation rules for a trust quorum, the set of sleds (machines) that hold
-// shares of a rack's secret. Each version of that set is a configuration, and has a number, its
-// epoch. A member commits an epoch when it makes that configuration its current one. A
-// configuration also carries the secrets of prior epochs, encrypted.
+// This file holds the validation rules for a trust quorum's configuration and requests.
 
 // Limits on the size of a trust quorum. Recovering the secret takes the shares of a majority, which
 // with fewer than three members would be every member. A rack holds at most 32 sleds.
@@ -135,9 +132,9 @@ func CheckSize(field string, n int) error {
 	return nil
 }
 
-// CheckNames returns a violation for each baseboard (a sled's part and serial number) that is
-// malformed (RuleName) or repeats an earlier entry (RuleDuplicateMember). The errors use paths such
-// as field[i].part_number and field[i]. It does not check the size or order of the list.
+// CheckNames returns a violation for each baseboard that is malformed (RuleName) or repeats an
+// earlier entry (RuleDuplicateMember). The errors use paths such as field[i].part_number and
+// field[i]. It does not check the size or order of the list.
 func CheckNames(field string, boards []wire.Baseboard) error {
 	return checkNames(boards, func(i int) string { return fmt.Sprintf("%s[%d]", field, i) })
 }

@@ -36,7 +36,7 @@ func TestThresholdAndToleranceOfEverySize(t *testing.T) {
 	}
 }
 
-func TestRulesHaveTheseNames(t *testing.T) {
+func TestRuleNamesAreStable(t *testing.T) {
 	got := []quorum.Rule{
 		quorum.RuleMembershipSize, quorum.RuleDuplicateMember, quorum.RuleName, quorum.RuleThreshold,
 		quorum.RuleEpoch, quorum.RuleRackID, quorum.RuleCoordinatorIsMember, quorum.RuleMemberOrder,
@@ -119,10 +119,10 @@ func TestCheckMembersReportsAllProblemsWithTheirFields(t *testing.T) {
 
 func TestBrokenFindsRulesAtAnyDepth(t *testing.T) {
 	if got := quorum.Broken(nil); got != nil {
-		t.Errorf("nil breaks %v", got)
+		t.Errorf("Broken(nil) returned %v", got)
 	}
 	if got := quorum.Broken(errors.New("else")); got != nil {
-		t.Errorf("another error breaks %v", got)
+		t.Errorf("Broken of an unrelated error returned %v", got)
 	}
 	one := fmt.Errorf("wrapped: %w", quorum.CheckEpoch("epoch", 0))
 	if got := quorum.Broken(one); len(got) != 1 || got[0].Rule != quorum.RuleEpoch {

@@ -44,9 +44,9 @@ func (redacted) LogValue() slog.Value { return slog.StringValue(redactedText) }
 // SecretSize is the length of a rack secret in bytes.
 const SecretSize = 32
 
-// A RackSecret is the secret that is split among the sleds (machines) of a rack, so that a majority
-// of them can recover it. It is a uniformly random Ristretto255 scalar. A RackSecret is immutable,
-// prints as "[hidden]" and must be compared with Equal. The zero value is empty.
+// A RackSecret is the secret that is split among the sleds of a rack, so that a majority of them
+// can recover it. It is a uniformly random Ristretto255 scalar. A RackSecret is immutable, prints
+// as "[hidden]" and must be compared with Equal. The zero value is empty.
 type RackSecret struct {
 	redacted
 

@@ -79,7 +79,7 @@ func TestSecretsDoNotPrint(t *testing.T) {
 			"binary": strings.Trim(fmt.Sprintf("%b", secret[:8]), "[]"),
 		} {
 			if strings.Contains(printed, text) {
-				t.Errorf("the %s got out as %s", name, form)
+				t.Errorf("the %s leaked as %s", name, form)
 			}
 		}
 	}
@@ -90,7 +90,7 @@ func TestSecretsDoNotPrint(t *testing.T) {
 	}
 }
 
-func TestASecretIsKeptByItsBytes(t *testing.T) {
+func TestSecretIsRestoredFromItsBytes(t *testing.T) {
 	secret := split(t, 1, plan(3)).Secret
 	back, err := quorum.ParseRackSecret(secret.Reveal())
 	if err != nil || !back.Equal(secret) {
@@ -102,7 +102,7 @@ func TestASecretIsKeptByItsBytes(t *testing.T) {
 		}
 	}
 	if (quorum.RackSecret{}).Equal(secret) || (quorum.RackSecret{}).Reveal() != nil || !(quorum.RackSecret{}).IsZero() {
-		t.Error("the zero value is something")
+		t.Error("the zero value is not empty")
 	}
 }
 
@@ -112,7 +112,7 @@ func TestRevealGivesACopy(t *testing.T) {
 	clear(secret)
 	clear(share)
 	if bytes.Equal(deal.Secret.Reveal(), secret) || bytes.Equal(deal.Shares[board(1)].Reveal(), share) {
-		t.Error("what was revealed can be changed from outside")
+		t.Error("modifying the result of Reveal changed the original")
 	}
 }
 
@@ -131,7 +131,7 @@ func TestAShareIs64BytesOfTwoScalars(t *testing.T) {
 	}
 }
 
-func TestFingerprintsTellSecretsApart(t *testing.T) {
+func TestFingerprintsOfDifferentSecretsDiffer(t *testing.T) {
 	seen := map[string]bool{}
 	for seed := range byte(20) {
 		secret := split(t, seed, plan(3)).Secret
@@ -143,7 +143,7 @@ func TestFingerprintsTellSecretsApart(t *testing.T) {
 	}
 }
 
-func TestCheckShareRefusesStrangersAndNothing(t *testing.T) {
+func TestCheckShareRejectsNonMembersAndEmptyShares(t *testing.T) {
 	deal := split(t, 1, plan(3))
 	err := deal.Config.CheckShare(board(9), deal.Shares[board(1)])
 	if !errors.Is(err, quorum.ErrNotMember) {
@@ -154,6 +154,6 @@ func TestCheckShareRefusesStrangersAndNothing(t *testing.T) {
 	}
 	deal.Config.Members[0].ShareDigest = quorum.Share{}.Digest()
 	if err := deal.Config.CheckShare(board(1), quorum.Share{}); !errors.Is(err, quorum.ErrShareMismatch) {
-		t.Errorf("no share passes for the share of no bytes: %v", err)
+		t.Errorf("the zero share matched the digest of empty input: %v", err)
 	}
 }

@@ -15,10 +15,10 @@ import (
 // ShareSize is the length of a plaintext key share in bytes.
 const ShareSize = 64
 
-// A Share is the Shamir share of a rack secret that one sled (machine) holds: a point on a
-// polynomial whose value at zero is the secret. Its plaintext form is two 32-byte Ristretto255
-// scalars: the non-zero ID (the x coordinate), then the value (the y coordinate). A Share is
-// immutable, prints as "[hidden]" and must be compared with Equal. The zero value is empty.
+// A Share is the Shamir share of a rack secret that one sled holds: a point on a polynomial whose
+// value at zero is the secret. Its plaintext form is two 32-byte Ristretto255 scalars: the non-zero
+// ID (the x coordinate), then the value (the y coordinate). A Share is immutable, prints as
+// "[hidden]" and must be compared with Equal. The zero value is empty.
 type Share struct {
 	redacted // supplies the methods that print and marshal "[hidden]"
 
@@ -74,8 +74,8 @@ func (s Share) Equal(other Share) bool {
 	return subtle.ConstantTimeCompare(s.Reveal(), other.Reveal()) == 1
 }
 
-// Digest returns the SHA3-256 hash of the plaintext share. A [Configuration], the public list of
-// the sleds that hold shares (the members), has this digest for each member.
+// Digest returns the SHA3-256 hash of the plaintext share. A [Configuration] has this digest for
+// each member.
 func (s Share) Digest() Digest { return Digest(sha3.Sum256(s.Reveal())) }
 
 // Reasons for rejecting a share. They are wrapped in a [*ShareError]; test for them with errors.Is.
@@ -91,7 +91,7 @@ var (
 
 // A ShareError reports which sled's share was rejected, and why.
 type ShareError struct {
-	Member wire.Baseboard // part and serial number of the sled
+	Member wire.Baseboard
 	Err    error
 }
 

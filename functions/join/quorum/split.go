@@ -13,20 +13,18 @@ import (
 	"muster/wire"
 )
 
-// A Plan is the input to [Split]. It describes a new epoch (numbered version) of a rack's trust
-// quorum: the set of sleds (machines) that will hold shares of a new rack secret. Recovering the
-// secret takes a majority of the shares; that number is the threshold.
+// A Plan is the input to [Split]. It describes a new epoch of a rack's trust quorum.
 type Plan struct {
 	// RackID and Epoch are copied into the [Configuration].
 	RackID string
 	Epoch  uint64
 	// Coordinator is the sled that generates and distributes the shares. It must be in Members.
 	Coordinator wire.Baseboard
-	// Members lists 3 to 32 distinct sleds, by part and serial number, in any order.
+	// Members lists 3 to 32 distinct sleds, in any order.
 	Members []wire.Baseboard
-	// Prior holds the secrets of all earlier epochs that the sleds committed (put into effect), as
-	// returned by [Configuration.Secrets] of the last committed epoch. It is empty if no epoch has
-	// been committed.
+	// Prior holds the secrets of all earlier epochs that the sleds committed, as returned by
+	// [Configuration.Secrets] of the last committed epoch. It is empty if no epoch has been
+	// committed.
 	Prior Secrets
 }
 

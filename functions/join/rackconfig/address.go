@@ -10,7 +10,7 @@ import (
 // phrased to follow a field name, as in "nexthop must be an IPv4 or IPv6 address".
 
 // A rack's subnet is a /56. It contains 256 /64 subnets, numbered from 0. Number 0 is reserved, and
-// each sled (server) gets one of the others.
+// each sled gets one of the others.
 const (
 	rackBits      = 56
 	sledBits      = 64

@@ -34,7 +34,7 @@ func TestSledSubnet(t *testing.T) {
 	}
 }
 
-func TestSledSubnet_AllOfARackAreItsOwnAndApart(t *testing.T) {
+func TestSledSubnet_DistinctAndWithinTheRackSubnet(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		b := [16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "address"))
 		rack := netip.PrefixFrom(netip.AddrFrom16(b), 56).Masked()

@@ -75,12 +75,12 @@ func copyRequest(r *wire.JoinRequest) *wire.JoinRequest {
 	return deepCopy(reflect.ValueOf(r)).Interface().(*wire.JoinRequest)
 }
 
-// The tests below lean on this: a member that the config gains has to be in the full request too.
-func TestFullRequest_HasEveryMember(t *testing.T) {
+// The tests below rely on the full request setting every field of the config, including new ones.
+func TestFullRequest_SetsEveryField(t *testing.T) {
 	seen := map[string]bool{}
 	leaves(reflect.ValueOf(fullRequest(t)), "", func(at string, _ reflect.Value) { seen[at] = true })
-	var look func(reflect.Type)
-	look = func(typ reflect.Type) {
+	var walk func(reflect.Type)
+	walk = func(typ reflect.Type) {
 		for typ.Kind() == reflect.Pointer || typ.Kind() == reflect.Slice {
 			typ = typ.Elem()
 		}
@@ -93,13 +93,13 @@ func TestFullRequest_HasEveryMember(t *testing.T) {
 			if at := typ.Name() + "." + f.Name; inner.Kind() != reflect.Struct && !seen[at] {
 				t.Errorf("testdata/request.json has no %s", at)
 			}
-			look(inner)
+			walk(inner)
 		}
 	}
-	look(reflect.TypeFor[wire.JoinRequest]())
+	walk(reflect.TypeFor[wire.JoinRequest]())
 }
 
-func TestSame_SeesEveryChange(t *testing.T) {
+func TestSame_DetectsEveryChange(t *testing.T) {
 	base := fullRequest(t).RackNetworkConfig
 	count := 0
 	leaves(reflect.ValueOf(base), "", func(string, reflect.Value) { count++ })
@@ -114,19 +114,19 @@ func TestSame_SeesEveryChange(t *testing.T) {
 			i++
 		})
 		if Same(base, c) {
-			t.Errorf("another %s is the same config", where)
+			t.Errorf("a different %s is not detected", where)
 		}
 	}
 }
 
-func TestSame_NothingIsOnlyNothing(t *testing.T) {
+func TestSame_NilEqualsOnlyNil(t *testing.T) {
 	c := smallRequest().RackNetworkConfig
 	if !Same(nil, nil) || Same(nil, c) || Same(c, nil) {
-		t.Error("a config that is not there is the same as one that is")
+		t.Error("a nil config equals a non-nil one")
 	}
 }
 
-// The order of lists in a config is the operator's: another order is another config.
+// The order of lists is significant: a different order is a different config.
 func TestSame_OrderCounts(t *testing.T) {
 	a, b := fullRequest(t).RackNetworkConfig, fullRequest(t).RackNetworkConfig
 	slices.Reverse(b.Ports)
@@ -151,7 +151,7 @@ func TestCopies_ShareNothing(t *testing.T) {
 		t.Errorf("a clone differs: want -, got +\n%s", d)
 	}
 	if cloneConfig(nil) != nil || Redacted(nil) != nil || Normal(&wire.JoinRequest{}).RackNetworkConfig != nil {
-		t.Error("a copy of nothing is something")
+		t.Error("the copy of nil is not nil")
 	}
 }
 
@@ -168,7 +168,7 @@ func TestNormal_OfTheFullRequest(t *testing.T) {
 	}
 }
 
-func TestRedacted_LeavesNothingOfAKey(t *testing.T) {
+func TestRedacted_RemovesEveryKey(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := drawRequest(t).RackNetworkConfig
 		const secret = "Hunter2"
@@ -206,7 +206,7 @@ func TestRedacted_LeavesNothingOfAKey(t *testing.T) {
 	})
 }
 
-func TestNormal_IsOneFormOfEqualRequests(t *testing.T) {
+func TestNormal_IsEqualForEquivalentRequests(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := drawRequest(t)
 		before, other := copyRequest(r), drawOtherForm(t, r)
@@ -224,12 +224,12 @@ func TestNormal_IsOneFormOfEqualRequests(t *testing.T) {
 			t.Fatal("equal configs are not the same")
 		}
 		if Check(r) == nil && Check(n) != nil {
-			t.Fatalf("the normal form of a request that is taken: %+v", Check(n))
+			t.Fatalf("the normal form of a valid request is invalid: %+v", Check(n))
 		}
 	})
 }
 
-func TestCheck_TakesEveryFormOfALegalRequest(t *testing.T) {
+func TestCheck_AcceptsEveryFormOfAValidRequest(t *testing.T) {
 	full := fullRequest(t)
 	rapid.Check(t, func(t *rapid.T) {
 		other := drawOtherForm(t, full)
@@ -242,8 +242,8 @@ func TestCheck_TakesEveryFormOfALegalRequest(t *testing.T) {
 	})
 }
 
-// Whoever stores a normal form and reads it back has the same one.
-func TestNormal_SurvivesTheStore(t *testing.T) {
+// A normal form survives a JSON round trip.
+func TestNormal_SurvivesARoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := Normal(drawRequest(t))
 		b, err := json.Marshal(n, json.Deterministic(true))

@@ -14,9 +14,9 @@ const (
 	maxVLAN     = 4094
 )
 
-// checkNetwork adds the problems of the network config of a rack (a group of servers behind two
-// switches) to l: malformed values, and values that contradict each other. Here and in the methods
-// below, path and field are the JSON paths under which problems are reported.
+// checkNetwork adds the problems of the network config of a rack to l: malformed values, and values
+// that contradict each other. Here and in the methods below, path and field are the JSON paths
+// under which problems are reported.
 func checkNetwork(l *problems, path string, c *wire.RackNetworkConfig) {
 	n := networkValidator{
 		problems: l, addresses: duplicates[netip.Addr]{}, ports: duplicates[portOfSwitch]{}, bgp: newRouterSet(path+".bgp", c.BGP),

@@ -56,7 +56,7 @@ func TestCheckNetwork_Subnets(t *testing.T) {
 	})
 }
 
-func TestCheckNetwork_TakesRangesAtTheEdge(t *testing.T) {
+func TestCheckNetwork_AcceptsBoundaryRanges(t *testing.T) {
 	for _, c := range [][2]string{
 		{"192.0.2.10", "192.0.2.10"}, {"192.0.2.9", "192.0.2.10"},
 		{"fd00::1", "fd00:1122:3344:1ff:ffff:ffff:ffff:ffff"}, {"fd00:1122:3344:300::", "fd00:1122:3344:300::1"},
@@ -148,8 +148,8 @@ func TestCheckNetwork_Addresses(t *testing.T) {
 	})
 }
 
-// A wrong rack_subnet says nothing of what overlaps it.
-func TestCheckNetwork_NothingOverlapsAWrongRackSubnet(t *testing.T) {
+// An invalid rack_subnet causes no overlap problems.
+func TestCheckNetwork_SkipsOverlapsOfAnInvalidRackSubnet(t *testing.T) {
 	r := fullRequest(t)
 	r.RackNetworkConfig.RackSubnet = "::/0"
 	if p := Check(r); len(p) != 1 || p[0].Field != "rack_network_config.rack_subnet" {
@@ -157,8 +157,9 @@ func TestCheckNetwork_NothingOverlapsAWrongRackSubnet(t *testing.T) {
 	}
 }
 
-// What the reference allows and does not contradict itself is taken, however odd: it is for routers to judge.
-func TestCheckNetwork_TakesWhatOnlyRoutersCanJudge(t *testing.T) {
+// A config that the reference allows and that is consistent is accepted, even if it is unusual.
+// Only the routers can reject it.
+func TestCheckNetwork_AcceptsUnusualButConsistentConfigs(t *testing.T) {
 	r := fullRequest(t)
 	p := &r.RackNetworkConfig.Ports[0]
 	p.Routes[0].Nexthop = "fe80::1" // of an IPv4 network
@@ -187,8 +188,8 @@ func TestCheckNetwork_Routes(t *testing.T) {
 	})
 }
 
-// Whatever number is given, its bounds are the check's matter, which tells all problems in one reply, and not the decoder's,
-// which stops at the first. Numbers of 64 bits have no bounds but their type's.
+// Check enforces the bounds of every number, because it reports all problems in one reply, whereas
+// the decoder stops at the first. 64-bit numbers are bounded only by their type.
 func TestCheckNetwork_EveryNumberHasItsBounds(t *testing.T) {
 	numbers := 0
 	leaves(reflect.ValueOf(fullRequest(t)), "", func(_ string, v reflect.Value) {

@@ -9,9 +9,7 @@ import (
 
 // This file validates the BGP and BFD settings in a rack's network config. The checks do not stop
 // at an error: they add each one to n.problems. The parameters path and field are the JSON paths
-// under which problems are reported. addPair and duplicates.check report a conflict on both fields
-// involved, and complete a phrase such as "is the same peer as" with the other field's path. An
-// uplink is a switch port with its addresses.
+// under which problems are reported.
 
 // Protocol limits.
 const (

@@ -69,13 +69,13 @@ func TestCheckNetwork_Peers(t *testing.T) {
 			p.Addr, p.VLANID = wire.BGPPeerAddr{Type: "unnumbered", RouterLifetime: new(int64(0))}, nil
 		}, twice...),
 
-		"no policy":         policy(wire.RoutePolicy{}, at+"allowed_export.type: is required: one of no_filtering, allow"),
-		"another policy":    policy(wire.RoutePolicy{Type: "deny"}, at+`allowed_export.type: must be one of no_filtering, allow`),
-		"allow what":        policy(wire.RoutePolicy{Type: "allow"}, at+"allowed_export.value: is required: a list, [] for none"),
-		"allow no network":  policy(wire.RoutePolicy{Type: "allow", Value: []string{"::/0", ""}}, at+"allowed_export.value[1]: is required: a network, as in 192.0.2.0/24"),
-		"allow host bits":   policy(wire.RoutePolicy{Type: "allow", Value: []string{"::1/0"}}, at+"allowed_export.value[0]: must have no host bits: the network is ::/0"),
-		"unfiltered values": policy(wire.RoutePolicy{Type: "no_filtering", Value: []string{"::/0"}}, at+"allowed_export.value: must be left out of a policy of type no_filtering"),
-		"import as well": peer(func(p *wire.BGPPeer) { p.AllowedImport.Type = "x" },
+		"no policy":            policy(wire.RoutePolicy{}, at+"allowed_export.type: is required: one of no_filtering, allow"),
+		"another policy":       policy(wire.RoutePolicy{Type: "deny"}, at+`allowed_export.type: must be one of no_filtering, allow`),
+		"allow without a list": policy(wire.RoutePolicy{Type: "allow"}, at+"allowed_export.value: is required: a list, [] for none"),
+		"allow no network":     policy(wire.RoutePolicy{Type: "allow", Value: []string{"::/0", ""}}, at+"allowed_export.value[1]: is required: a network, as in 192.0.2.0/24"),
+		"allow host bits":      policy(wire.RoutePolicy{Type: "allow", Value: []string{"::1/0"}}, at+"allowed_export.value[0]: must have no host bits: the network is ::/0"),
+		"unfiltered values":    policy(wire.RoutePolicy{Type: "no_filtering", Value: []string{"::/0"}}, at+"allowed_export.value: must be left out of a policy of type no_filtering"),
+		"import policy": peer(func(p *wire.BGPPeer) { p.AllowedImport.Type = "x" },
 			at+`allowed_import.type: must be one of no_filtering, allow`),
 
 		"empty key":    key(""),
@@ -87,7 +87,7 @@ func TestCheckNetwork_Peers(t *testing.T) {
 	})
 }
 
-func TestCheckNetwork_TakesPeersThatOnlyLookAlike(t *testing.T) {
+func TestCheckNetwork_AcceptsSimilarButDistinctPeers(t *testing.T) {
 	unnumbered := func(port string, vlan *int64) wire.BGPPeer {
 		return wire.BGPPeer{ASN: 65001, Port: port, VLANID: vlan, Addr: wire.BGPPeerAddr{Type: "unnumbered", RouterLifetime: new(int64(0))}}
 	}

@@ -1,5 +1,5 @@
 // Package rackconfig validates and normalizes the description of a rack in a join request: its
-// sleds (servers) and its network config. Start with [Check] and [Normal].
+// sleds and its network config. Start with [Check] and [Normal].
 //
 // A validation error ([wire.Problem]) names the offending field instead of echoing its value, so it
 // never contains a secret. The normalized form of a valid request is also valid. Validation covers
@@ -12,10 +12,9 @@ import (
 	"muster/wire"
 )
 
-// maxPeers limits the number of sleds, and so the size of the rack's stored record. The sleds form
-// a trust quorum, in which each holds a share of the rack's secret. The tighter limit on the size
-// of that quorum is not checked here: violating it puts the rack into an error state instead of
-// failing the request.
+// maxPeers limits the number of sleds, and so the size of the rack's stored record. The tighter
+// limit on the size of the trust quorum is not checked here: violating it puts the rack into an
+// error state instead of failing the request.
 const maxPeers = 256
 
 // Check returns the problems of r, or nil if it is valid. The list has at most maxProblems entries,
@@ -42,12 +41,12 @@ func CheckPeers(peers []wire.Baseboard) []wire.Problem {
 }
 
 func checkPeers(l *problems, path string, peers []wire.Baseboard) {
-	requireList(l, path, peers) // adds a problem if the list is absent
+	requireList(l, path, peers)
 	if len(peers) > maxPeers {
 		l.add(path, "must be at most %d sleds; got %d", maxPeers, len(peers))
 		return
 	}
-	seen := duplicates[wire.Baseboard]{} // a baseboard is a sled's hardware ID
+	seen := duplicates[wire.Baseboard]{}
 	for i, b := range peers {
 		field := indexPath(path, i)
 		partOK, serialOK := wire.ValidName(b.PartNumber), wire.ValidName(b.SerialNumber)

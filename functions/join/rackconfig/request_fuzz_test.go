@@ -27,7 +27,7 @@ func FuzzCheck(f *testing.F) {
 		if json.Unmarshal(body, r, json.RejectUnknownMembers(true)) != nil {
 			return
 		}
-		const secret = "zqHunter2qz" // in no text of ours
+		const secret = "zqHunter2qz" // occurs in no error message
 		if c := r.RackNetworkConfig; c != nil {
 			for i := range c.Ports {
 				for j := range c.Ports[i].BGPPeers {
@@ -44,7 +44,7 @@ func FuzzCheck(f *testing.F) {
 		for i, p := range found {
 			fitToSend(t, p, i == maxProblems)
 			if strings.Contains(p.Problem, secret) {
-				t.Fatalf("a key shows: %+v", p)
+				t.Fatalf("a problem contains a key: %+v", p)
 			}
 		}
 		n := Normal(r)
@@ -52,7 +52,7 @@ func FuzzCheck(f *testing.F) {
 			t.Fatalf("normal is not idempotent: once -, twice +\n%s", d)
 		}
 		if again := Check(n); found == nil && again != nil {
-			t.Fatalf("its normal form: %+v", again)
+			t.Fatalf("the normal form is invalid: %+v", again)
 		}
 		b, err := json.Marshal(Redacted(r.RackNetworkConfig))
 		if err != nil || strings.Contains(string(b), secret) {

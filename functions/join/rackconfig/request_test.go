@@ -77,7 +77,7 @@ func checkWrong(t *testing.T, cases map[string]wrongRequest) {
 	}
 }
 
-func TestCheck_TakesWhatIsLegal(t *testing.T) {
+func TestCheck_AcceptsValidRequests(t *testing.T) {
 	for name, r := range map[string]*wire.JoinRequest{"full": fullRequest(t), "small": smallRequest()} {
 		if p := Check(r); p != nil {
 			t.Errorf("%s: %+v", name, p)
@@ -88,8 +88,9 @@ func TestCheck_TakesWhatIsLegal(t *testing.T) {
 	}
 }
 
-// How many sleds there are is a state of the rack, up to what a record can hold.
-func TestCheck_TakesAnyNumberOfPeersUpToTheLimit(t *testing.T) {
+// Check limits the peers only to what a record can hold. A wrong quorum size is a state of the rack
+// instead.
+func TestCheck_AcceptsAnyNumberOfPeersUpToTheLimit(t *testing.T) {
 	for _, n := range []int{0, 1, 2, 3, 32, 33, 256} {
 		r := smallRequest()
 		r.TrustQuorumPeers = manyPeers(n)
@@ -132,7 +133,7 @@ func TestCheck_Peers(t *testing.T) {
 	})
 }
 
-func TestCheck_SledsThatDifferInCaseAreTwo(t *testing.T) {
+func TestCheck_SledNamesAreCaseSensitive(t *testing.T) {
 	r := smallRequest()
 	r.TrustQuorumPeers = []wire.Baseboard{{PartNumber: "p", SerialNumber: "a"}, {PartNumber: "p", SerialNumber: "A"}}
 	if p := Check(r); p != nil {
@@ -140,13 +141,13 @@ func TestCheck_SledsThatDifferInCaseAreTwo(t *testing.T) {
 	}
 }
 
-func TestCheck_AllProblemsComeInOneList(t *testing.T) {
+func TestCheck_ReportsAllProblemsInOneList(t *testing.T) {
 	var fields []string
 	for _, p := range Check(&wire.JoinRequest{}) {
 		fields = append(fields, p.Field)
 	}
 	if want := []string{"trust_quorum_peers", "rack_network_config"}; !slices.Equal(fields, want) {
-		t.Errorf("nothing there: %v, want %v", fields, want)
+		t.Errorf("empty request: %v, want %v", fields, want)
 	}
 	r := fullRequest(t)
 	r.TrustQuorumPeers[1].SerialNumber, r.RackNetworkConfig.Ports[0].Port, r.RackNetworkConfig.BFD[0].RequiredRx = "", "", 0

@@ -7,10 +7,7 @@ import (
 )
 
 // This file validates references within a rack's network config: a route's next hop must be
-// reachable from its port, and a BGP peer must name a configured router. Variables named path and
-// field hold JSON paths into the config. l is the list of problems that is returned to the user. A
-// conflict between two fields adds a problem for each: addPair does so, and completes each message
-// with the other field's path.
+// reachable from its port, and a BGP peer must name a configured router.
 
 // uplink holds the settings of a switch port that its routes and BGP peers must agree with.
 type uplink struct {

@@ -13,7 +13,7 @@ func static(ipNet string) wire.UplinkAddress {
 	return wire.UplinkAddress{Address: wire.AddressSource{Type: "static", IPNet: ipNet}}
 }
 
-func TestCheckNetwork_NamesBothPlacesThatContradictEachOther(t *testing.T) {
+func TestCheckNetwork_NamesBothFieldsOfAConflict(t *testing.T) {
 	port := func(change func(p *wire.Port), want ...string) wrongRequest {
 		return inNetwork(func(c *network) {
 			c.Ports[0].Addresses = c.Ports[0].Addresses[:2] // without addrconf
@@ -31,7 +31,7 @@ func TestCheckNetwork_NamesBothPlacesThatContradictEachOther(t *testing.T) {
 	checkWrong(t, map[string]wrongRequest{
 		"a next hop in no network of its port": hop("198.51.100.1",
 			nexthop+"is in no network of ^ports[0].addresses", addresses+"have no network with ^ports[0].routes[0].nexthop in it"),
-		"two of them": port(func(p *wire.Port) { p.Routes[0].Nexthop, p.Routes[1].Nexthop = "198.51.100.1", "2001:db8:7::1" },
+		"two unreachable next hops": port(func(p *wire.Port) { p.Routes[0].Nexthop, p.Routes[1].Nexthop = "198.51.100.1", "2001:db8:7::1" },
 			nexthop+"is in no network of ^ports[0].addresses", addresses+"have no network with ^ports[0].routes[0].nexthop in it",
 			"ports[0].routes[1].nexthop: is in no network of ^ports[0].addresses"),
 		"a next hop on a port without addresses": port(func(p *wire.Port) { p.Addresses = []wire.UplinkAddress{} },
@@ -39,7 +39,7 @@ func TestCheckNetwork_NamesBothPlacesThatContradictEachOther(t *testing.T) {
 		"a next hop that is the port itself": hop("192.0.2.10", nexthop+"is the same address as ^"+first, first+": is the same address as ^ports[0].routes[0].nexthop"),
 		"a next hop that is a network": hop("192.0.2.0", nexthop+"is the first address of the network of ^"+first,
 			first+": is in a network whose first address is ^ports[0].routes[0].nexthop"),
-		"a next hop that is everybody": hop("192.0.2.255", nexthop+"is the broadcast address of the network of ^"+first,
+		"a next hop that is a broadcast": hop("192.0.2.255", nexthop+"is the broadcast address of the network of ^"+first,
 			first+": is in a network whose broadcast address is ^ports[0].routes[0].nexthop"),
 		"a next hop in another VLAN": port(func(p *wire.Port) { p.Addresses[0].VLANID = new(int64(2)) },
 			"ports[0].routes[0].vlan_id: must be the same VLAN as ^ports[0].addresses[0].vlan_id",
@@ -63,7 +63,7 @@ func TestCheckNetwork_NamesBothPlacesThatContradictEachOther(t *testing.T) {
 	})
 }
 
-func TestCheckNetwork_AnAddressIsThatOfOneHost(t *testing.T) {
+func TestCheckNetwork_RequiresHostAddresses(t *testing.T) {
 	for ipNet, want := range map[string]string{
 		"172.20.15.0/24":    "must be the address of one host, not the first address of its network",
 		"172.20.15.255/24":  "must be the address of one host, not the broadcast address of its network",
@@ -80,7 +80,7 @@ func TestCheckNetwork_AnAddressIsThatOfOneHost(t *testing.T) {
 	}
 }
 
-func TestCheckNetwork_TakesEveryNextHopThatItsPortCanReach(t *testing.T) {
+func TestCheckNetwork_AcceptsEveryReachableNextHop(t *testing.T) {
 	for name, c := range map[string]struct {
 		address wire.UplinkAddress
 		to, hop string

@@ -11,8 +11,7 @@ import (
 )
 
 // fileKeys translates the ends of field paths in a JSON request into the corresponding keys of a
-// rack file. That is the TOML file that describes a server rack's network, and from which the
-// request was built.
+// rack file.
 var fileKeys = strings.NewReplacer(
 	".addr.target_addr", ".addr", ".addr.src_addr", ".src_addr", ".addr.router_lifetime", ".router_lifetime",
 	".address.ip_net", ".address", ".allowed_import.value", ".allowed_import", ".allowed_export.value", ".allowed_export",

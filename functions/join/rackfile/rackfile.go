@@ -1,8 +1,8 @@
 // Package rackfile converts a rack file to the JSON body of a join request. A rack file is the TOML
-// file in which operators describe a rack: its sleds (servers), by slot number, and its network.
-// Start with [Join]; [Members] and [Configure] each convert one part of the same file.
+// file in which operators describe a rack: its sleds, by slot number, and its network. Start with
+// [Join]; [Members] and [Configure] each convert one part of the same file.
 //
-// The package only translates. The join service validates the result like any other request.
+// The package only translates. The join function validates the result like any other request.
 package rackfile
 
 import (
@@ -62,10 +62,10 @@ func buildRequest(ctx context.Context, f spec.File, withPeers, withNetwork bool)
 		Config *wire.RackNetworkConfig `json:"rack_network_config,omitzero"`
 	}
 	if withNetwork {
-		request.Config, err = convertNetwork(file, f.Keys) // f.Keys holds the BGP secrets that the file refers to
+		request.Config, err = convertNetwork(file, f.Keys)
 	}
 	if withPeers && err == nil {
-		request.Peers, err = resolveSlots(ctx, file, f) // looks up the sled in each slot
+		request.Peers, err = resolveSlots(ctx, file, f)
 	}
 	if err != nil {
 		return nil, err

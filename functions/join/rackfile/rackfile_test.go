@@ -96,7 +96,7 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-func TestJoin_SaysWhatIsWrong(t *testing.T) {
+func TestJoin_ErrorsNameTheMistake(t *testing.T) {
 	for _, x := range [][3]string{
 		{"1, 2]", "1, 3]", "[p:d p:e]"}, {"1, 2]", "1, 4]", "--slot 4"}, {"1, 2]", "1, 1]", "twice"}, {"1, 2]", "1, [2]]", "list of slots"},
 		{"ntp_servers", oldSlotsKey, "not both"}, {"rack_subnet_address", "#", "rack_subnet_address is required"},

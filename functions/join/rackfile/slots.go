@@ -11,9 +11,9 @@ import (
 	"muster/wire"
 )
 
-// resolveSlots returns the part and serial numbers (Baseboard) of the sleds (servers) that occupy
-// the slots listed in file, a rack's parsed TOML file. A slot is a physical position in the rack;
-// each sled announces its slot to the control plane. Every listed slot must match exactly one sled.
+// resolveSlots returns the baseboards of the sleds that occupy the slots listed in file, a rack's
+// parsed TOML file. A slot is a physical position in the rack; each sled announces its slot to the
+// control plane. Every listed slot must match exactly one sled.
 func resolveSlots(ctx context.Context, file table, f spec.File) ([]wire.Baseboard, error) {
 	key := slotsKey
 	if file[oldSlotsKey] != nil {
@@ -48,9 +48,9 @@ func resolveSlots(ctx context.Context, file table, f spec.File) ([]wire.Baseboar
 	return peers, nil
 }
 
-// sledsBySlot lists the announced sleds with the request join.sleds, which f.Ask sends over NATS,
-// and groups them by slot. Slot numbers repeat across racks, so it includes only free sleds (those
-// in no rack) and sleds of the rack that the file is for, whose name is in f.IDs.
+// sledsBySlot lists the announced sleds with join.sleds, and groups them by slot. Slot numbers
+// repeat across racks, so it includes only free sleds (those in no rack) and sleds of the rack that
+// the file is for, whose name is in f.IDs.
 func sledsBySlot(ctx context.Context, f spec.File) (map[int64][]wire.Baseboard, error) {
 	bySlot := map[int64][]wire.Baseboard{}
 	for after, more := "", true; more; {

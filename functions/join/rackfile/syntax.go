@@ -22,8 +22,8 @@ func isBlank(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// parse decodes the TOML file in which an operator describes a rack. It rewrites syntax errors to
-// give the position and, for common mistakes, a plainer cause than the TOML library does.
+// parse decodes a rack file. It rewrites syntax errors to give the position and, for common
+// mistakes, a plainer cause than the TOML library does.
 func parse(text []byte) (file table, err error) {
 	if text, err = payload.UTF8(text); err != nil {
 		return nil, err

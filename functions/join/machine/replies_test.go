@@ -9,8 +9,8 @@ import (
 	"muster/wire"
 )
 
-// A sled that fails in ever new words does not have the record written as often as it answers.
-func TestAbsorb_WritesProblemsNowAndThen(t *testing.T) {
+// A sled whose error text keeps changing does not cause a write for every reply.
+func TestApplyReplies_RateLimitsWritesOfProblems(t *testing.T) {
 	a, b, c := wire.Baseboard{PartNumber: "p", SerialNumber: "a"}, wire.Baseboard{PartNumber: "p", SerialNumber: "b"}, wire.Baseboard{PartNumber: "p", SerialNumber: "c"}
 	words := 0
 	fails := func(who wire.Baseboard) SledReply {
@@ -21,27 +21,27 @@ func TestAbsorb_WritesProblemsNowAndThen(t *testing.T) {
 	r := &Record{State: StartingAgents, Peers: []wire.Baseboard{a, b, c}, Sleds: []Sled{{Baseboard: a}, {Baseboard: b}, {Baseboard: c}}}
 	for i, x := range []struct {
 		age     time.Duration
-		answers []SledReply
+		replies []SledReply
 		written bool
 	}{
 		{0, []SledReply{fails(a)}, false},
 		{newProblemDelay - 1, []SledReply{fails(a)}, false},
 		{newProblemDelay, []SledReply{fails(a)}, true},
-		{newProblemDelay, []SledReply{fails(a)}, false},          // other words
-		{0, []SledReply{fails(a), fails(b)}, false},              // another sled, too
-		{newProblemDelay, []SledReply{fails(a), fails(b)}, true}, //
+		{newProblemDelay, []SledReply{fails(a)}, false}, // only the text differs
+		{0, []SledReply{fails(a), fails(b)}, false},     // a second sled fails
+		{newProblemDelay, []SledReply{fails(a), fails(b)}, true},
 		{problemTextDelay - 1, []SledReply{fails(b), fails(a)}, false},
 		{problemTextDelay, []SledReply{fails(a), fails(b)}, true},
 		{0, []SledReply{fails(a), fails(b), acks(c)}, true}, // progress
 		{0, []SledReply{fails(a), acks(b)}, true},
 	} {
 		before := string(encodeRecord(r))
-		changed := ApplyReplies(r.Clone(), r, x.answers, time.Time{}, nil, x.age)
+		changed := ApplyReplies(r.Clone(), r, x.replies, time.Time{}, nil, x.age)
 		if changed != x.written {
 			t.Errorf("%d: written %t, want %t: %s", i, changed, x.written, encodeRecord(r))
 		}
 		if same := before == string(encodeRecord(r)); same == changed {
-			t.Errorf("%d: it says that it changed the record %t, and it is the same %t", i, changed, same)
+			t.Errorf("%d: reported a change: %t; record unchanged: %t", i, changed, same)
 		}
 	}
 }
@@ -57,23 +57,23 @@ var clocks = map[string]func(d time.Duration) time.Time{
 	},
 }
 
-// A coordinator whose answers are of no use is replaced like a silent one; one that is at work is not. What clocks show does
-// not matter.
-func TestAbsorb_ReplacesACoordinatorThatIsOfNoUse(t *testing.T) {
+// A coordinator whose replies are unusable is replaced like a silent one, and a busy one is not.
+// Wall clocks do not affect the result.
+func TestApplyReplies_ReplacesACoordinatorWithUnusableReplies(t *testing.T) {
 	peers := []wire.Baseboard{{PartNumber: "p", SerialNumber: "a"}, {PartNumber: "p", SerialNumber: "b"}, {PartNumber: "p", SerialNumber: "c"}}
 	for name, x := range map[string]struct {
 		answer   SledReply
 		replaced bool
 	}{
-		"silent":           {Silent(SledRequest{To: peers[0], Op: wire.SledCoordinatorStatus}), true},
-		"garbage":          {SledReply{Err: wire.Errorf(wire.Internal, "a reply that cannot be read was answered")}, true},
-		"an unknown code":  {SledReply{Err: wire.Errorf("NoSuchCode", "")}, true},
-		"of another epoch": {SledReply{Status: &quorum.CoordinatorStatus{Config: quorum.Configuration{RackID: "r", Epoch: 1}}}, true},
-		"no configuration": {SledReply{Status: &quorum.CoordinatorStatus{Config: quorum.Configuration{RackID: "r", Epoch: 2}}}, true},
-		"it hangs":         {SledReply{Err: wire.Errorf(wire.DeadlineExceeded, "")}, true},
-		"it hangs at once": {SledReply{Op: wire.SledReconfigure, Err: wire.Errorf(wire.DeadlineExceeded, "")}, true},
-		"it is busy":       {SledReply{Err: wire.Errorf(wire.Busy, "")}, false},
-		"it is recovering": {SledReply{Err: wire.Errorf(wire.Busy, "the secret is being recovered")}, false},
+		"silent":                 {Silent(SledRequest{To: peers[0], Op: wire.SledCoordinatorStatus}), true},
+		"garbage":                {SledReply{Err: wire.Errorf(wire.Internal, "unreadable reply")}, true},
+		"an unknown code":        {SledReply{Err: wire.Errorf("NoSuchCode", "")}, true},
+		"another epoch":          {SledReply{Status: &quorum.CoordinatorStatus{Config: quorum.Configuration{RackID: "r", Epoch: 1}}}, true},
+		"no configuration":       {SledReply{Status: &quorum.CoordinatorStatus{Config: quorum.Configuration{RackID: "r", Epoch: 2}}}, true},
+		"timeout":                {SledReply{Err: wire.Errorf(wire.DeadlineExceeded, "")}, true},
+		"timeout of reconfigure": {SledReply{Op: wire.SledReconfigure, Err: wire.Errorf(wire.DeadlineExceeded, "")}, true},
+		"busy":                   {SledReply{Err: wire.Errorf(wire.Busy, "")}, false},
+		"recovering":             {SledReply{Err: wire.Errorf(wire.Busy, "the secret is being recovered")}, false},
 	} {
 		for step, clock := range clocks {
 			t.Run(name+", "+step, func(t *testing.T) {
@@ -90,20 +90,20 @@ func TestAbsorb_ReplacesACoordinatorThatIsOfNoUse(t *testing.T) {
 					t.Errorf("replaced after %v: %s", replaced, encodeRecord(r))
 				}
 				if r.coordinatorRejected() {
-					t.Error("it counts as refused at once")
+					t.Error("the reply counted as an immediate rejection")
 				}
 			})
 		}
 	}
 }
 
-// A sled that was told the last epoch there is leaves none for the rack.
-func TestAbsorb_NoEpochIsLeft(t *testing.T) {
+// If a sled has seen the maximum epoch, no epoch can start, and the record gives the reason.
+func TestApplyReplies_ReportsExhaustedEpochs(t *testing.T) {
 	a := wire.Baseboard{PartNumber: "p", SerialNumber: "a"}
 	r := &Record{State: Starting, RackID: "r", Peers: []wire.Baseboard{a}}
 	id := &wire.Identity{Baseboard: a, RackID: new("r"), PreparedEpoch: new(uint64(quorum.MaxEpoch))}
 	ApplyReplies(r.Clone(), r, []SledReply{{From: a, Op: wire.SledIdentity, Identity: id}}, time.Time{}, nil, newProblemDelay)
 	if r.State != Starting || len(r.Problems) != 1 {
-		t.Errorf("it does not say why it stands still: %s", encodeRecord(r))
+		t.Errorf("the record does not explain why the rack is blocked: %s", encodeRecord(r))
 	}
 }

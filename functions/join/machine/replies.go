@@ -7,19 +7,14 @@ import (
 	"muster/wire"
 )
 
-// ApplyReplies applies the replies of a rack's sleds (servers) to its record r, advances the state, and
-// reports whether r changed. The replies belong to one round of requests, which Plan returned for
-// base, an earlier copy of the record. If r is newer than base, concurrent changes are preserved
-// and obsolete replies are ignored.
-//
-// The peers are the desired members. They first set up a shared secret: one peer, the coordinator,
-// sends each a key share (prepare), and all then commit. Each such attempt is an epoch. The peers
-// then start their agents (workloads) and write the network config. r.Change is set while a rack
-// that has already joined repeats some of these steps to change its members or its network.
+// ApplyReplies applies the sleds' replies to the record r, advances the state, and reports whether
+// r changed. The replies belong to one round of requests, which Plan returned for base, an earlier
+// copy of the record. If r is newer than base, concurrent changes are preserved and obsolete
+// replies are ignored.
 //
 // In state Committing, ids must hold one unused sled ID per peer. age is how long the same requests
 // have been retried without a change to the record.
-func ApplyReplies(base, r *Record, answers []SledReply, now time.Time, ids []string, age time.Duration) bool {
+func ApplyReplies(base, r *Record, replies []SledReply, now time.Time, ids []string, age time.Duration) bool {
 	before := r.Clone()
 	if r.Resetting || r.RackID != base.RackID || r.Epoch != base.Epoch || !slices.Equal(r.Peers, base.Peers) {
 		return false
@@ -32,14 +27,13 @@ func ApplyReplies(base, r *Record, answers []SledReply, now time.Time, ids []str
 	if r.Expire(now) { // an unconfirmed network config timed out
 		return true
 	}
-	// A peer that was removed from this rack earlier must erase its old state, which a dismiss
-	// request makes it do. mayChoose is false if any peer had not done so before this round; the
-	// coordinator is then chosen in a later round.
-	answers, problems, mayChoose := r.applyDismissReplies(answers)
-	for _, a := range answers {
+	// A peer that was removed from this rack earlier must erase its old state before a coordinator
+	// is chosen.
+	replies, problems, mayChoose := r.applyDismissReplies(replies)
+	for _, a := range replies {
 		// Record each error as a problem, except for two kinds of failed identity request that get
 		// their problem below: from prepareProblems in state Preparing, and from chooseCoordinator
-		// if another rack has a prior claim on the sled (Others.First).
+		// if another rack has a prior claim on the sled.
 		if a.Err != nil && (a.Op != wire.SledIdentity || base.State != Preparing && a.Others.First == "") {
 			problems = append(problems, sledProblem{a.From, clipError(a.Err)})
 		}
@@ -48,25 +42,25 @@ func ApplyReplies(base, r *Record, answers []SledReply, now time.Time, ids []str
 	case Requested, Starting:
 		r.State = Starting
 		if mayChoose {
-			problems = append(problems, r.chooseCoordinator(answers)...)
+			problems = append(problems, r.chooseCoordinator(replies)...)
 		}
 	case Reconfiguring, Preparing:
-		problems = append(problems, r.applyCoordinatorReply(answers, now, age)...)
+		problems = append(problems, r.applyCoordinatorReply(replies, now, age)...)
 		if r.Change == nil || base.State == Preparing {
-			problems = append(problems, r.prepareProblems(answers)...)
+			problems = append(problems, r.prepareProblems(replies)...)
 		}
 	case Committing:
-		r.applyCommitReplies(answers, ids)
+		r.applyCommitReplies(replies, ids)
 		if age >= lostShareDelay {
-			r.restartIfShareLost(answers)
+			r.restartIfShareLost(replies)
 		}
 	case StartingAgents:
-		r.applyStartReplies(answers)
+		r.applyStartReplies(replies)
 	case ConfiguringNetwork, AwaitingConfirmation:
 		if r.Change != nil {
-			r.applyChangeNetworkReplies(answers, now)
+			r.applyChangeNetworkReplies(replies, now)
 		} else if base.State == ConfiguringNetwork && base.Accepted == r.Accepted { // same desired network config
-			r.applyNetworkReplies(base, answers, age)
+			r.applyNetworkReplies(base, replies, age)
 		}
 	case AwaitingCompletion, Completed, Initialized, Failed, InvalidMembershipSize, Uninitialized:
 		return false
@@ -74,7 +68,7 @@ func ApplyReplies(base, r *Record, answers []SledReply, now time.Time, ids []str
 	if r.State != before.State {
 		problems = nil // the problems belonged to the previous state
 	}
-	r.Problems = append(problems, r.coordinatorProblems(problems, answers)...)
+	r.Problems = append(problems, r.coordinatorProblems(problems, replies)...)
 	if !shouldStore(before, r, age) {
 		*r = *before
 		return false
@@ -82,7 +76,7 @@ func ApplyReplies(base, r *Record, answers []SledReply, now time.Time, ids []str
 	return true
 }
 
-// Thresholds for the age parameter of Absorb.
+// Thresholds for the age parameter of ApplyReplies.
 const (
 	newProblemDelay  = 200 * time.Millisecond // before storing that the set of sleds with problems changed
 	problemTextDelay = 5 * time.Second        // before storing a change in only the text of a problem
@@ -99,8 +93,8 @@ func shouldStore(before, r *Record, age time.Duration) bool {
 	case sameRecord(before, r):
 		return false
 	// During a membership change, delay the write so that one revision covers several prepare acks.
-	// Do not delay it if the state has changed, if the coordinator has accepted the epoch (Told),
-	// or if the coordinator has stopped or resumed giving usable replies.
+	// Do not delay it if the state has changed, if the coordinator has accepted the epoch, or if
+	// the coordinator has stopped or resumed giving usable replies.
 	case r.Change != nil && (r.State == Reconfiguring || r.State == Preparing) && age < ackProgressDelay &&
 		r.State == before.State && r.Told == before.Told && r.coordinatorSuspect() == before.coordinatorSuspect():
 		return false
@@ -147,9 +141,9 @@ func (r *Record) mergeAcks(earlier, current []wire.Baseboard) (acked []wire.Base
 
 // collectAcks calls mergeAcks with the successful replies to op. It drops the earlier ack of any
 // sled that reports having lost its state.
-func (r *Record) collectAcks(earlier []wire.Baseboard, answers []SledReply, op string) (acked []wire.Baseboard, all bool) {
+func (r *Record) collectAcks(earlier []wire.Baseboard, replies []SledReply, op string) (acked []wire.Baseboard, all bool) {
 	var current, lost []wire.Baseboard
-	for _, a := range answers {
+	for _, a := range replies {
 		switch {
 		case a.Op != op:
 		case a.Err == nil:
@@ -163,9 +157,9 @@ func (r *Record) collectAcks(earlier []wire.Baseboard, answers []SledReply, op s
 
 // applyCommitReplies records which peers committed the epoch. Once all have, it assigns each new
 // member a permanent ID from ids and a subnet.
-func (r *Record) applyCommitReplies(answers []SledReply, ids []string) {
+func (r *Record) applyCommitReplies(replies []SledReply, ids []string) {
 	var all bool
-	if r.Committed, all = r.collectAcks(r.Committed, answers, wire.SledCommit); !all || len(ids) < len(r.Peers) {
+	if r.Committed, all = r.collectAcks(r.Committed, replies, wire.SledCommit); !all || len(ids) < len(r.Peers) {
 		return
 	}
 	r.markEpochCommitted()
@@ -176,11 +170,11 @@ func (r *Record) applyCommitReplies(answers []SledReply, ids []string) {
 // restartIfShareLost starts a new epoch with the same peers if a peer lost its key share between
 // prepare and commit, because that peer can never commit the current epoch. It does nothing until
 // enough other peers have committed the current epoch to keep its secret recoverable.
-func (r *Record) restartIfShareLost(answers []SledReply) {
+func (r *Record) restartIfShareLost(replies []SledReply) {
 	lost := func(a SledReply) bool {
 		return a.Op == wire.SledCommit && a.Err != nil && a.Err.Code == wire.NotPrepared
 	}
-	if r.State != Committing || !r.canSupersedeEpoch() || !slices.ContainsFunc(answers, lost) {
+	if r.State != Committing || !r.canSupersedeEpoch() || !slices.ContainsFunc(replies, lost) {
 		return
 	}
 	previous := r.Coordinator
@@ -195,11 +189,11 @@ func (r *Record) restartIfShareLost(answers []SledReply) {
 // is set during the second round. As an exception, the state also advances once age reaches
 // silentSledTimeout if every sled wrote the config earlier, enough of them acked in this round, and
 // the rest merely did not reply.
-func (r *Record) applyNetworkReplies(base *Record, answers []SledReply, age time.Duration) {
-	network, all := r.collectAcks(r.Network, answers, wire.SledNetwork)
-	r.updateLost(answers)
+func (r *Record) applyNetworkReplies(base *Record, replies []SledReply, age time.Duration) {
+	network, all := r.collectAcks(r.Network, replies, wire.SledNetwork)
+	r.updateLost(replies)
 	switch {
-	case all && base.Again, age >= silentSledTimeout && r.canCompleteWithoutSilent(answers):
+	case all && base.Again, age >= silentSledTimeout && r.canCompleteWithoutSilent(replies):
 		r.markNetworkWritten()
 	case all:
 		// Clear the acks, or an older Muster release would skip these peers in the second round.
@@ -211,11 +205,11 @@ func (r *Record) applyNetworkReplies(base *Record, answers []SledReply, age time
 
 // applyStartReplies records which sled agents started and why the others did not, and advances the
 // state once all have started.
-func (r *Record) applyStartReplies(answers []SledReply) {
+func (r *Record) applyStartReplies(replies []SledReply) {
 	all := true
 	for i := range r.Sleds {
 		s := &r.Sleds[i]
-		for _, a := range answers {
+		for _, a := range replies {
 			if a.From != s.Baseboard || a.Op != wire.SledStart {
 				continue
 			}
