@@ -15,9 +15,9 @@ import (
 	"muster/runtime/natstest"
 )
 
-// TestHive_GoesOnThoughCommandsHang: nine agents, all places taken by commands that never end. The ninth is served all the
-// same, and so is the newer state of one that hangs.
-func TestHive_GoesOnThoughCommandsHang(t *testing.T) {
+// Hung commands take all eight slots. A ninth agent is still changed, and a hung agent still gets
+// its newer state.
+func TestHive_HungCommandsDoNotBlockOtherChanges(t *testing.T) {
 	t.Parallel()
 	node := natstest.Start(t)
 	b := openBuckets(t, node.URL())
@@ -27,7 +27,7 @@ func TestHive_GoesOnThoughCommandsHang(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var ahead atomic.Int64 // of the hive's clock, which it reads whenever it hears of a declaration
+	var ahead atomic.Int64 // offset of the hive's clock, which it reads for each new declaration
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() {
@@ -50,14 +50,14 @@ func TestHive_GoesOnThoughCommandsHang(t *testing.T) {
 	}
 	const hanging = "a1:up a2:up a3:up a4:up a5:up a6:up a7:up a8:up"
 	b.declare("h1", declared(hanging))
-	natstest.Eventually(t, limit, "the last one hangs", ran("a8.up"))
+	natstest.Eventually(t, limit, "the last command hangs", ran("a8.up"))
 	const slowChange, staleChangeGrace = 10 * time.Second, 30 * time.Second // as in package plan
-	const left = 200 * time.Millisecond                                     // of each time, for the hive to wait itself
+	const left = 200 * time.Millisecond                                     // the part of each delay that the hive waits in real time
 	ahead.Add(int64(slowChange - left))
 	wanted := strings.Replace(hanging, "a1:up", "a1:destroyed", 1) + " z:paused"
 	b.declare("h1", declared(wanted))
-	natstest.Eventually(t, limit, "the one behind them is served", ran("z.paused"))
+	natstest.Eventually(t, limit, "the ninth agent is changed", ran("z.paused"))
 	ahead.Add(int64(staleChangeGrace - left))
 	b.declare("h1", declared(wanted+" y:paused"))
-	natstest.Eventually(t, limit, "the newer state of one that hangs is reached", ran("a1.destroyed"))
+	natstest.Eventually(t, limit, "a hung agent gets its newer state", ran("a1.destroyed"))
 }

@@ -34,7 +34,7 @@ func TestHive_IgnoresACopiedReplaces(t *testing.T) {
 }
 
 // The hive is down until the revision that "replaces" names has left the history.
-func TestHive_KeepsDataInDoubt(t *testing.T) {
+func TestHive_KeepsDataWhoseOwnerIsUnverified(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		b, h := openBuckets(t, node.URL()), run(t, node.URL())

@@ -99,7 +99,7 @@ func (h *host) calls() string {
 // expectCalls waits until exactly these commands have been recorded, and clears the record.
 func (h *host) expectCalls(want string) {
 	h.t.Helper()
-	natstest.Eventually(h.t, limit, "commands do "+want, func() bool { return h.calls() == want })
+	natstest.Eventually(h.t, limit, "the commands are "+want, func() bool { return h.calls() == want })
 	if err := os.Remove(filepath.Join(h.dir, "done")); err != nil && !os.IsNotExist(err) {
 		h.t.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func openBuckets(t *testing.T, url string) buckets {
 		t.Fatal(err)
 	}
 	b := buckets{t: t}
-	natstest.Eventually(t, limit, "buckets are made", func() bool {
+	natstest.Eventually(t, limit, "the buckets exist", func() bool {
 		var err1, err2 error
 		b.wanted, err1 = js.KeyValue(context.Background(), wire.BucketWanted)
 		b.reported, err2 = js.KeyValue(context.Background(), wire.BucketReported)
@@ -211,7 +211,7 @@ func TestHive_FollowsItsDeclaration(t *testing.T) {
 		h := run(t, node.URL()) // before there is a server
 		node.Up()
 		b := openBuckets(t, node.URL())
-		b.waitForReport(0, "") // nothing is declared: it is there, and does nothing
+		b.waitForReport(0, "") // without a declaration, the hive reports and changes nothing
 
 		one := b.declare("h1", []byte(`{"agents":{"a":{"state":"up","cpu":2},"b":{"state":"paused"}},"note":1}`))
 		h.expectCalls("a up, b paused")
@@ -219,7 +219,7 @@ func TestHive_FollowsItsDeclaration(t *testing.T) {
 
 		two := b.declare("h1", declared("a:up b:up"))
 		b.waitForReport(two, "a:up b:up")
-		h.expectCalls("b up") // the one that changed, and no other
+		h.expectCalls("b up") // only the agent that changed
 
 		b.declare("h2", declared("a:destroyed b:destroyed")) // another hive
 		b.declare("h1", []byte(`{"agents":{"a":{"state":"destr`))
@@ -231,7 +231,7 @@ func TestHive_FollowsItsDeclaration(t *testing.T) {
 		}
 		three := b.declare("h1", declared("a:up b:up c:up"))
 		b.waitForReport(three, "a:up b:up c:up")
-		h.expectCalls("c up") // nothing came of all that lay between
+		h.expectCalls("c up") // the updates in between changed nothing
 
 		node.Restart()
 		four := b.declare("h1", declared("a:paused b:up c:up"))
@@ -242,17 +242,17 @@ func TestHive_FollowsItsDeclaration(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.stop()
-		b.waitForReport(four, "a:paused b:up c:up") // the last word stays
+		b.waitForReport(four, "a:paused b:up c:up") // the last report remains
 		h.expectCalls("")
 
 		again := run(t, node.URL()) // nothing is declared any more
 		five := b.declare("h1", declared("b:up"))
 		b.waitForReport(five, "b:up")
-		again.expectCalls("b up") // a new process does once more what is declared
+		again.expectCalls("b up") // a new process reapplies the declaration
 	})
 }
 
-func TestHive_FailingCommandIsReportedAndTriedAgain(t *testing.T) {
+func TestHive_FailingCommandIsReportedAndRetried(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		b := openBuckets(t, node.URL())
@@ -266,11 +266,12 @@ func TestHive_FailingCommandIsReportedAndTriedAgain(t *testing.T) {
 	})
 }
 
-// TestHive_RemembersThoughJetStreamIsAway: one that starts while JetStream is away knows afterwards what was here before, and destroys it.
-func TestHive_RemembersThoughJetStreamIsAway(t *testing.T) {
+// A hive that starts during a JetStream outage still reads its last report afterwards, and so
+// destroys the predecessor's data.
+func TestHive_DestroysAPredecessorAfterAJetStreamOutage(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		var away atomic.Bool
-		node := natstest.StartOne(t, natstest.With(func(o *server.Options) { o.JetStream = !away.Load() })) // a cluster has no JetStream to take away at once
+		var disabled atomic.Bool
+		node := natstest.StartOne(t, natstest.With(func(o *server.Options) { o.JetStream = !disabled.Load() })) // a cluster's JetStream cannot be disabled in one step
 		b := openBuckets(t, node.URL())
 		h := run(t, node.URL())
 		one := b.declare("h1", declared("a:up"))
@@ -279,14 +280,14 @@ func TestHive_RemembersThoughJetStreamIsAway(t *testing.T) {
 		two := b.declare("h1", declared("a:destroyed"))
 		b.declare("h1", fmt.Appendf(nil, `{"agents":{"a":{"state":"up","replaces":%d}}}`, two))
 
-		away.Store(true)
+		disabled.Store(true)
 		node.Restart()
-		said, did := &logBuffer{}, filepath.Join(t.TempDir(), "did")
-		startHive(t, node.URL(), `echo "$MUSTER_STATE" >>`+did, said)
-		natstest.Eventually(t, limit, "it says what it cannot see", func() bool { return strings.Contains(said.String(), "last report") })
-		away.Store(false)
+		logs, did := &logBuffer{}, filepath.Join(t.TempDir(), "did")
+		startHive(t, node.URL(), `echo "$MUSTER_STATE" >>`+did, logs)
+		natstest.Eventually(t, limit, "the hive logs that its last report is unreadable", func() bool { return strings.Contains(logs.String(), "last report") })
+		disabled.Store(false)
 		node.Restart()
-		natstest.Eventually(t, limit, "the former agent is destroyed before the new one begins", func() bool {
+		natstest.Eventually(t, limit, "the predecessor is destroyed before the new agent starts", func() bool {
 			text, err := os.ReadFile(did)
 			return err == nil && string(text) == "destroyed\nup\n"
 		})
@@ -309,22 +310,22 @@ func TestHive_RepeatsItsReport(t *testing.T) {
 			}
 		}
 		if got := b.last().Features; !slices.Equal(got, agentconfig.Features()) {
-			t.Errorf("it lists the features %v", got)
+			t.Errorf("the report lists the features %v", got)
 		}
 		b.waitForReport(one, "a:up")
 		h.expectCalls("a up")
 	})
 }
 
-// TestHive_SaysOnceThatItIsNotHeard, however often it tries, and when it is heard again.
-func TestHive_SaysOnceThatItIsNotHeard(t *testing.T) {
+// The hive logs failing reports once, however often it retries, and logs the recovery.
+func TestHive_LogsFailingReportsOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		js, err := jetstream.New(natstest.Connect(t, node.URL()))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: wire.BucketWanted}); err != nil { // and none for reports
+		if _, err := js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: wire.BucketWanted}); err != nil { // the bucket for reports is missing
 			t.Fatal(err)
 		}
 		var tries atomic.Int32
@@ -339,7 +340,7 @@ func TestHive_SaysOnceThatItIsNotHeard(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		said := &logBuffer{}
+		logs := &logBuffer{}
 		bus, err := runtime.Connect(runtime.Options{Name: t.Name(), Dial: runtime.URL(node.URL()), Log: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
@@ -348,16 +349,16 @@ func TestHive_SaysOnceThatItIsNotHeard(t *testing.T) {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			Run(ctx, Config{Name: "h1", Bus: bus, Log: slog.New(slog.NewTextHandler(said, nil))})
+			Run(ctx, Config{Name: "h1", Bus: bus, Log: slog.New(slog.NewTextHandler(logs, nil))})
 		}()
-		natstest.Eventually(t, limit, "it is heard", func() bool { return strings.Contains(said.String(), "reports are stored again") })
+		natstest.Eventually(t, limit, "a report is stored", func() bool { return strings.Contains(logs.String(), "reports are stored again") })
 		cancel()
 		<-ended
 		if err := bus.Close(context.Background()); err != nil {
 			t.Error(err)
 		}
-		if n := strings.Count(said.String(), "report not stored"); n != 1 {
-			t.Errorf("said %d times in %d tries:\n%s", n, tries.Load(), said)
+		if n := strings.Count(logs.String(), "report not stored"); n != 1 {
+			t.Errorf("logged %d times in %d attempts:\n%s", n, tries.Load(), logs)
 		}
 	})
 }

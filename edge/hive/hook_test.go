@@ -20,11 +20,11 @@ import (
 	"muster/wire"
 )
 
-func TestHook_TellsTheCommandWhatToDo(t *testing.T) {
+func TestHook_SetsTheEnvironment(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	t.Setenv("FROM_OUTSIDE", "kept")
 	t.Setenv("OUT", out)
-	t.Setenv("MUSTER_STATE", "of somebody else")
+	t.Setenv("MUSTER_STATE", "inherited")
 	problem := runHook(context.Background(), io.Discard, `echo "$MUSTER_HIVE $MUSTER_AGENT $MUSTER_STATE $FROM_OUTSIDE" > "$OUT"`, "h1", plan.Action{Agent: "atlas", State: wire.Paused}, "")
 	got, err := os.ReadFile(out)
 	if problem != "" || err != nil || string(got) != "h1 atlas paused kept\n" {
@@ -32,7 +32,7 @@ func TestHook_TellsTheCommandWhatToDo(t *testing.T) {
 	}
 }
 
-func TestHook_GivesTheConfigToRead(t *testing.T) {
+func TestHook_PassesTheConfigOnStdin(t *testing.T) {
 	for config, want := range map[string]string{"": "{}", `{"port":8080}`: `{"port":8080}`} {
 		var out bytes.Buffer
 		if problem := runHook(context.Background(), &out, "cat", "h1", plan.Action{Agent: "a", State: wire.Up}, config); problem != "" || out.String() != want+"\n" {
@@ -41,20 +41,20 @@ func TestHook_GivesTheConfigToRead(t *testing.T) {
 	}
 }
 
-func TestHook_SaysWhatWentWrong(t *testing.T) {
+func TestHook_ErrorText(t *testing.T) {
 	for name, c := range map[string]struct{ command, want string }{
-		"nothing":                         {"true", ""},
-		"nothing, though it complains":    {"echo careful >&2", ""},
-		"no word":                         {"exit 3", "exit status 3"},
-		"the last line":                   {"echo one >&2; echo two >&2; exit 1", "exit status 1: two"},
-		"the last line that is not empty": {"printf 'one\\ntwo\\n\\n  \\n' >&2; exit 1", "exit status 1: two"},
-		"what has no line end":            {"printf 'one\\ntwo' >&2; exit 1", "exit status 1: two"},
-		"standard output is not it":       {"echo out; exit 1", "exit status 1"},
-		"killed":                          {"kill -9 $$", "signal: killed"},
-		"no such command":                 {"exec /nowhere/at/all 2>/dev/null", "exit status 127"},
-		"a long line is cut":              {"printf '%0300d' 7 >&2; exit 1", "exit status 1: " + strings.Repeat("0", 200)},
-		"a long story before it":          {"i=0; while [ $i -lt 300 ]; do echo a line of some length >&2; i=$((i+1)); done; echo end >&2; exit 1", "exit status 1: end"},
-		"bytes that are no text":          {"printf 'a\\377b' >&2; exit 1", "exit status 1: ab"},
+		"success":                          {"true", ""},
+		"success with stderr":              {"echo careful >&2", ""},
+		"no output":                        {"exit 3", "exit status 3"},
+		"the last line":                    {"echo one >&2; echo two >&2; exit 1", "exit status 1: two"},
+		"the last line that is not empty":  {"printf 'one\\ntwo\\n\\n  \\n' >&2; exit 1", "exit status 1: two"},
+		"a line without a newline":         {"printf 'one\\ntwo' >&2; exit 1", "exit status 1: two"},
+		"stdout is not quoted":             {"echo out; exit 1", "exit status 1"},
+		"killed":                           {"kill -9 $$", "signal: killed"},
+		"no such command":                  {"exec /nowhere/at/all 2>/dev/null", "exit status 127"},
+		"a long line is truncated":         {"printf '%0300d' 7 >&2; exit 1", "exit status 1: " + strings.Repeat("0", 200)},
+		"long output before the last line": {"i=0; while [ $i -lt 300 ]; do echo a line of some length >&2; i=$((i+1)); done; echo end >&2; exit 1", "exit status 1: end"},
+		"invalid UTF-8":                    {"printf 'a\\377b' >&2; exit 1", "exit status 1: ab"},
 	} {
 		if got := runHook(context.Background(), io.Discard, c.command, "h1", plan.Action{Agent: "a", State: wire.Up}, ""); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
@@ -62,8 +62,8 @@ func TestHook_SaysWhatWentWrong(t *testing.T) {
 	}
 }
 
-// A cut in the middle of a character must not make a report that is no JSON.
-func TestHook_CutsBetweenCharacters(t *testing.T) {
+// Truncating inside a character would make the report invalid JSON.
+func TestHook_TruncatesBetweenCharacters(t *testing.T) {
 	for shift := range 3 {
 		command := "printf '" + strings.Repeat("x", shift) + strings.Repeat("€", 100) + "' >&2; exit 1"
 		got := runHook(context.Background(), io.Discard, command, "h1", plan.Action{Agent: "a", State: wire.Up}, "")
@@ -73,9 +73,9 @@ func TestHook_CutsBetweenCharacters(t *testing.T) {
 	}
 }
 
-func TestHook_NameThatNoEnvironmentHoldsIsAProblemAndNoPanic(t *testing.T) {
+func TestHook_NameWithNULIsAnError(t *testing.T) {
 	if got := runHook(context.Background(), io.Discard, "true", "h1", plan.Action{Agent: "a\x00b", State: wire.Up}, ""); got == "" {
-		t.Error("no problem")
+		t.Error("no error")
 	}
 }
 
@@ -104,7 +104,7 @@ func TestHook_StopsWithTheHive(t *testing.T) {
 			t.Error("a command that was stopped counts as done")
 		}
 	case <-time.After(limit):
-		t.Fatal("the command goes on")
+		t.Fatal("the command keeps running")
 	}
 	for _, pid := range pids {
 		n, err := strconv.Atoi(pid)
@@ -115,21 +115,22 @@ func TestHook_StopsWithTheHive(t *testing.T) {
 	}
 }
 
-// TestHive_EndsAllThatWasUnderWayForAnAgent before it begins anew: two hives of the same name may have been killed.
-func TestHive_EndsAllThatWasUnderWayForAnAgent(t *testing.T) {
+// An agent can have several orphans, because two hive processes of the same name may have been
+// killed.
+func TestHive_StopsAllOrphansBeforeAChange(t *testing.T) {
 	t.Parallel()
 	node, did := natstest.Start(t), filepath.Join(t.TempDir(), "did")
 	line := `echo "$MUSTER_STATE" >>` + did
 	for _, last := range []string{"exit", "sleep 0.3; echo ended >>" + did + "; exit"} {
 		left := exec.Command("sh", "-c", `trap "`+last+`" TERM; echo; while :; do sleep 0.05; done`)
-		left.Env = append(os.Environ(), "MUSTER_AGENT=a", "MUSTER_RUN="+owner("h1", line)+" 1 1") // of a process 1 that has ended
+		left.Env = append(os.Environ(), "MUSTER_AGENT=a", "MUSTER_RUN="+owner("h1", line)+" 1 1") // the mark of a daemon that has exited
 		left.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		out, err := left.StdoutPipe()
 		if err == nil {
 			err = left.Start()
 		}
 		if err == nil {
-			_, err = out.Read(make([]byte, 1)) // it heeds the signal
+			_, err = out.Read(make([]byte, 1)) // the trap is installed
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -24,10 +24,10 @@ func applyAll(t *testing.T, p *plan.Plan, revision uint64, record []byte) {
 	}
 }
 
-// What cannot be read, is missing, or is out of sight changes nothing at all.
+// An unreadable, missing or unreachable declaration changes nothing.
 func TestApplyUpdate_MissingInformationChangesNothing(t *testing.T) {
 	unreadable := map[string]string{
-		"nothing": "", "array": "[]", "words": "up", "cut short": `{"agents":{"a":{"state":"paused"}`,
+		"empty": "", "array": "[]", "words": "up", "truncated": `{"agents":{"a":{"state":"paused"}`,
 		"agents is an array": `{"agents":[]}`, "agents twice": `{"agents":{"a":{"state":"paused"}},"agents":{}}`,
 		"an agent twice": `{"agents":{"a":{"state":"paused"},"a":{"state":"up"}}}`, "trailing": `{"agents":{}}{}`,
 		"broken UTF-8":   "{\"agents\":{\"a\":{\"state\":\"paused\"}},\"x\":\"\xff\"}",
@@ -46,7 +46,7 @@ func TestApplyUpdate_MissingInformationChangesNothing(t *testing.T) {
 				t.Errorf("%s starts the changes %v", what, got)
 			}
 			if r := p.StartReport("", start); describeAgents(r) != want || r.WantedRevision > 1 {
-				t.Errorf("after %s it reports %q of revision %d, want %q", what, describeAgents(r), r.WantedRevision, want)
+				t.Errorf("after %s: reports %q of revision %d, want %q", what, describeAgents(r), r.WantedRevision, want)
 			}
 		}
 		for name, record := range unreadable {
@@ -57,7 +57,7 @@ func TestApplyUpdate_MissingInformationChangesNothing(t *testing.T) {
 			check(name)
 		}
 		config.applyUpdate(p, runtime.Observation{Blind: errors.New("not connected")})
-		check("a blind watch")
+		check("a disconnected watch")
 		config.applyUpdate(p, runtime.Observation{Revision: store.Revision{Key: "h"}})
 		check("no declaration")
 		config.applyUpdate(p, runtime.Observation{Revision: store.Revision{Key: "h", Revision: 9, Marker: true}})

@@ -18,7 +18,7 @@ import (
 	"muster/wire"
 )
 
-// Down to the size of the declaration every state is told, and errors as far as there is room.
+// Down to the size of the declaration, a report has every state, and as much of each error as fits.
 func TestEncode_FitsItsLimit(t *testing.T) {
 	report := func() wire.Report {
 		return wire.Report{WantedRevision: 7, ReportedAt: start, Agents: map[string]wire.ReportAgent{
@@ -116,8 +116,8 @@ func (b buckets) last() (r wire.Report) {
 	return r
 }
 
-// TestHive_SaysThatEverythingFails, though what its commands print would fill more than a message.
-func TestHive_SaysThatEverythingFails(t *testing.T) {
+// Every failure is reported, although the commands' output together exceeds the maximum payload.
+func TestHive_ShortensErrorsToFitTheReport(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.MaxPayload(64<<10))
 		b := openBuckets(t, node.URL())
@@ -134,20 +134,20 @@ func TestHive_SaysThatEverythingFails(t *testing.T) {
 	})
 }
 
-// TestHive_IsHeardThoughItsAgentsHaveNoRoom: a record written by hand may hold more agents than a report can.
-func TestHive_IsHeardThoughItsAgentsHaveNoRoom(t *testing.T) {
+// A declaration written by hand may hold more agents than a report can.
+func TestHive_ReportsWithoutAgentsThatDoNotFit(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.MaxPayload(64<<10))
 		b := openBuckets(t, node.URL())
 		revision := b.declare("h1", numbered(2500))
-		said := &logBuffer{}
-		startHive(t, node.URL(), "", said)
-		natstest.Eventually(t, limit, "it reports without its agents, and says so", func() bool {
+		logs := &logBuffer{}
+		startHive(t, node.URL(), "", logs)
+		natstest.Eventually(t, limit, "the report is stored without agents, and that is logged", func() bool {
 			r := b.last()
-			return r.WantedRevision == revision && len(r.Agents) == 0 && strings.Contains(said.String(), "stored without its agents")
+			return r.WantedRevision == revision && len(r.Agents) == 0 && strings.Contains(logs.String(), "stored without its agents")
 		})
-		if strings.Contains(said.String(), "not stored") {
-			t.Errorf("it says %s", said)
+		if strings.Contains(logs.String(), "not stored") {
+			t.Errorf("a failure is logged: %s", logs)
 		}
 	})
 }

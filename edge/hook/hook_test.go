@@ -40,22 +40,22 @@ func TestRun(t *testing.T) {
 		command          Command
 		printed, problem string
 	}{
-		"succeeds":                  {Command{Line: "echo hello"}, "hello\n", ""},
-		"environment":               {Command{Line: `echo "$MUSTER_X"`, Env: []string{"MUSTER_X=7"}}, "7\n", ""},
-		"the unit's socket":         {Command{Line: `echo "${NOTIFY_SOCKET-unset}"`}, "unset\n", ""},
-		"standard input":            {Command{Line: "cat", Stdin: []byte("text")}, "text\n", ""},
-		"nothing to read":           {Command{Line: "cat"}, "", ""},
-		"input it does not read":    {Command{Line: "true", Stdin: bytes.Repeat([]byte("x"), 1<<20)}, "", ""},
-		"fails silently":            {Command{Line: "exit 3"}, "", "exit status 3"},
-		"says why":                  {Command{Line: "echo first >&2; echo the reason >&2; echo >&2; exit 1"}, "first\nthe reason\n\n", "exit status 1: the reason"},
-		"output is no reason":       {Command{Line: "echo out; exit 1"}, "out\n", "exit status 1"},
-		"a line without an end":     {Command{Line: "printf why >&2; exit 1"}, "why\n", "exit status 1: why"},
-		"a long reason":             {Command{Line: "printf '%0300d' 0 >&2; exit 1"}, strings.Repeat("0", 300) + "\n", "exit status 1: " + strings.Repeat("0", 200)},
-		"secrets":                   {Command{Line: `cat >&2; exit 1`, Stdin: []byte(`{"k":"s3cret","l":"a\"b"}`), Hide: []string{"s3cret", `a"b`, ""}}, `{"k":"[hidden]","l":"[hidden]"}` + "\n", `exit status 1: {"k":"[hidden]","l":"[hidden]"}`},
-		"a secret within another":   {Command{Line: "echo key-and-more key", Hide: []string{"key", "key-and-more"}}, "[hidden] [hidden]\n", ""},
-		"a secret in pieces":        {Command{Line: "printf sec; sleep 0.01; echo ret", Hide: []string{"secret"}}, "[hidden]\n", ""},
-		"a line that is too long":   {Command{Line: "head -c 1100000 /dev/zero | tr '\\0' x; echo; echo after"}, "[line too long]\nafter\n", ""},
-		"a command that is unknown": {Command{Line: "exec ./no-such-program 2>/dev/null"}, "", "exit status 127"},
+		"succeeds":                 {Command{Line: "echo hello"}, "hello\n", ""},
+		"environment":              {Command{Line: `echo "$MUSTER_X"`, Env: []string{"MUSTER_X=7"}}, "7\n", ""},
+		"the unit's socket":        {Command{Line: `echo "${NOTIFY_SOCKET-unset}"`}, "unset\n", ""},
+		"standard input":           {Command{Line: "cat", Stdin: []byte("text")}, "text\n", ""},
+		"no input":                 {Command{Line: "cat"}, "", ""},
+		"unread input":             {Command{Line: "true", Stdin: bytes.Repeat([]byte("x"), 1<<20)}, "", ""},
+		"fails silently":           {Command{Line: "exit 3"}, "", "exit status 3"},
+		"stderr is the reason":     {Command{Line: "echo first >&2; echo the reason >&2; echo >&2; exit 1"}, "first\nthe reason\n\n", "exit status 1: the reason"},
+		"stdout is not the reason": {Command{Line: "echo out; exit 1"}, "out\n", "exit status 1"},
+		"a line without a newline": {Command{Line: "printf why >&2; exit 1"}, "why\n", "exit status 1: why"},
+		"a long reason":            {Command{Line: "printf '%0300d' 0 >&2; exit 1"}, strings.Repeat("0", 300) + "\n", "exit status 1: " + strings.Repeat("0", 200)},
+		"secrets":                  {Command{Line: `cat >&2; exit 1`, Stdin: []byte(`{"k":"s3cret","l":"a\"b"}`), Hide: []string{"s3cret", `a"b`, ""}}, `{"k":"[hidden]","l":"[hidden]"}` + "\n", `exit status 1: {"k":"[hidden]","l":"[hidden]"}`},
+		"a secret within another":  {Command{Line: "echo key-and-more key", Hide: []string{"key", "key-and-more"}}, "[hidden] [hidden]\n", ""},
+		"a secret in pieces":       {Command{Line: "printf sec; sleep 0.01; echo ret", Hide: []string{"secret"}}, "[hidden]\n", ""},
+		"a line that is too long":  {Command{Line: "head -c 1100000 /dev/zero | tr '\\0' x; echo; echo after"}, "[line too long]\nafter\n", ""},
+		"an unknown command":       {Command{Line: "exec ./no-such-program 2>/dev/null"}, "", "exit status 127"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			printed, problem := run(t, c.command)
@@ -66,25 +66,24 @@ func TestRun(t *testing.T) {
 	}
 }
 
-func TestRun_EndsWithItsContext(t *testing.T) {
+func TestRun_StopsWhenCancelled(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	line := "trap 'echo ended > " + filepath.Join(dir, "ended") + "; exit 1' TERM; : > " + filepath.Join(dir, "runs") + "; while :; do sleep 0.01; done"
 	go func() { done <- Run(ctx, Command{Line: line, Out: io.Discard, grace: waitLimit}) }()
-	natstest.Eventually(t, waitLimit, "it runs", func() bool { return exists(dir, "runs") })
+	natstest.Eventually(t, waitLimit, "the command runs", func() bool { return exists(dir, "runs") })
 	cancel()
 	if err := <-done; err == nil {
-		t.Error("a command that was ended counts as a success")
+		t.Error("a cancelled command counts as a success")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "ended")); err != nil {
 		t.Error("the command did not get SIGTERM")
 	}
 }
 
-// TestRun_LeavesNothingBehindThatIsDeaf: what a stopped command has started, and does not heed SIGTERM, is killed.
-func TestRun_LeavesNothingBehindThatIsDeaf(t *testing.T) {
+func TestRun_KillsChildrenThatIgnoreSIGTERM(t *testing.T) {
 	t.Parallel()
 	held := filepath.Join(t.TempDir(), "held")
 	if err := syscall.Mkfifo(held, 0o600); err != nil {
@@ -95,7 +94,7 @@ func TestRun_LeavesNothingBehindThatIsDeaf(t *testing.T) {
 	go func() {
 		_ = Run(ctx, Command{Line: `trap "" TERM; sleep 600 >"$HELD"; exit 1`, Env: []string{"HELD=" + held}, Out: io.Discard, grace: shortGrace})
 	}()
-	f, err := os.Open(held) // once the other end is open, too
+	f, err := os.Open(held) // blocks until the child has opened the other end
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,20 +103,20 @@ func TestRun_LeavesNothingBehindThatIsDeaf(t *testing.T) {
 	gone := make(chan struct{})
 	go func() {
 		defer close(gone)
-		if n, err := f.Read(make([]byte, 1)); n > 0 || err == nil { // returns when nobody holds the other end
+		if n, err := f.Read(make([]byte, 1)); n > 0 || err == nil { // returns once the child has exited
 			t.Errorf("read %d bytes", n)
 		}
 	}()
 	select {
 	case <-gone:
 	case <-time.After(waitLimit):
-		t.Error("it still runs")
+		t.Error("the child is still running")
 	}
 }
 
-// TestRun_WhatItStartedMayEndInOrder: a command's shell dies of SIGTERM at once; what runs in its foreground, and prints
-// elsewhere, has its grace all the same.
-func TestRun_WhatItStartedMayEndInOrder(t *testing.T) {
+// The command's shell dies of SIGTERM at once. Its foreground child, whose output is redirected,
+// still gets the grace period.
+func TestRun_GivesChildrenTheGracePeriod(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -125,13 +124,13 @@ func TestRun_WhatItStartedMayEndInOrder(t *testing.T) {
 	const installer = `trap "sleep 0.2; : >clean; exit" TERM; : >runs; while :; do sleep 0.01; done`
 	line := "cd " + dir + "; sh -c '" + installer + "' >log 2>&1; exit 1"
 	go func() { done <- Run(ctx, Command{Line: line, Out: io.Discard, grace: waitLimit / 2}) }()
-	natstest.Eventually(t, waitLimit, "it runs", func() bool { return exists(dir, "runs") })
+	natstest.Eventually(t, waitLimit, "the command runs", func() bool { return exists(dir, "runs") })
 	cancel()
 	if err := <-done; err == nil {
-		t.Error("a command that was ended counts as a success")
+		t.Error("a cancelled command counts as a success")
 	}
 	if !exists(dir, "clean") {
-		t.Error("it was killed before it could end, or is still at it")
+		t.Error("the child was killed early, or Run did not wait for it")
 	}
 }
 
@@ -178,9 +177,9 @@ func leaveInBackground(t *testing.T, ctx context.Context, grace time.Duration, p
 	return func(when string) int {
 		t.Helper()
 		before, printed := size(), len(out.String())
-		natstest.Eventually(t, waitLimit, "it lives "+when, func() bool { return size() > before+20 })
+		natstest.Eventually(t, waitLimit, "the background process is alive "+when, func() bool { return size() > before+20 })
 		if n := len(out.String()) - early; n > 4*pipeSize {
-			t.Errorf("%d bytes of what it prints are passed on", n)
+			t.Errorf("%d bytes of its output are forwarded", n)
 		}
 		return len(out.String()) - printed
 	}
@@ -204,22 +203,22 @@ func (l *syncBuffer) String() string {
 	return l.b.String()
 }
 
-// TestRun_LeavesAloneWhatIsLeftOnPurpose: a command has succeeded as soon as its first process has. What it left running goes on when the
-// context ends, prints as it likes, and is not heard for ever.
-func TestRun_LeavesAloneWhatIsLeftOnPurpose(t *testing.T) {
+// A command succeeds as soon as its main process does. Its background processes survive the context
+// and can keep printing, but their output is forwarded only for the grace period.
+func TestRun_LeavesBackgroundProcessesRunning(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
-	lives := leaveInBackground(t, ctx, shortGrace, "while echo alive; do echo x >>beats; sleep 0.01; done")
+	checkAlive := leaveInBackground(t, ctx, shortGrace, "while echo alive; do echo x >>beats; sleep 0.01; done")
 	cancel()
-	lives("when the context ends")
+	checkAlive("when the context ends")
 	natstest.Eventually(t, waitLimit, "its output is discarded", func() bool {
-		return lives("after the grace period") == 0
+		return checkAlive("after the grace period") == 0
 	})
 }
 
-// TestRun_WhatIsLeftMayPrintWithoutEnd: a background process neither floods the log nor dies of a
-// full pipe. Run does not wait for it, however long the grace period is.
-func TestRun_WhatIsLeftMayPrintWithoutEnd(t *testing.T) {
+// A background process neither floods the log nor dies of a full pipe. Run does not wait for it,
+// however long the grace period is.
+func TestRun_DrainsTheOutputOfBackgroundProcesses(t *testing.T) {
 	t.Parallel()
 	leaveInBackground(t, t.Context(), time.Hour, "while yes $(printf %0999d 0) | head -c 1000000; do echo x >>beats; done")("whatever it prints")
 }

@@ -43,51 +43,50 @@ func startInGroup(t *testing.T, cmd *exec.Cmd) (process.ID, chan struct{}) {
 	return p.ID, ended
 }
 
-// TestOrphans_AreThoseUnderWayOfADeadProcess, and of the same owner. A process that was left on purpose, or that got the number of one that
-// has ended, is somebody else.
-func TestOrphans_AreThoseUnderWayOfADeadProcess(t *testing.T) {
+// Orphans omits the commands of other owners, background processes, and processes that reuse a
+// command's pid.
+func TestOrphans_AreTheRunningCommandsOfADeadDaemon(t *testing.T) {
 	t.Parallel()
 	owner := Owner("hive", t.Name(), t.TempDir()) // other runs of this test share /proc
 	self, _ := process.Self()
 	dead := fmt.Sprint(self.PID, 1)
 	alive := fmt.Sprint(self.PID, self.Started)
-	marked := func(mark string) *exec.Cmd { // as commands are
+	marked := func(mark string) *exec.Cmd { // marks the command as Run does
 		cmd := exec.Command("sh", "-c", markScript, "exec sleep 600")
 		cmd.Env = append(os.Environ(), markVar+"="+mark, "MUSTER_AGENT=a")
 		return cmd
 	}
-	under, ended := startInGroup(t, marked(owner+" "+dead))
+	orphan, ended := startInGroup(t, marked(owner+" "+dead))
 	startInGroup(t, marked(owner+" "+alive))
 	startInGroup(t, marked(owner+"x "+dead))
-	startMarked(t, owner+" "+dead+" 1 1")                       // somebody else was first: it was left running
-	startMarked(t, owner+" "+dead+" "+fmt.Sprint(under.PID, 1)) // or had the same number
-	startMarked(t, "")                                          // it has nothing to do with us
-	startMarked(t, "what somebody else may mean by that")       // nor has this
+	startMarked(t, owner+" "+dead+" 1 1")                        // a background process: the mark names another leader
+	startMarked(t, owner+" "+dead+" "+fmt.Sprint(orphan.PID, 1)) // the leader's start time differs
+	startMarked(t, "")                                           // no mark
+	startMarked(t, "an unrelated value of this variable")        // a malformed mark
 	var found []Orphan
-	natstest.Eventually(t, waitLimit, "the command is found, alone", func() bool {
+	natstest.Eventually(t, waitLimit, "only the orphan is found", func() bool {
 		found = Orphans(owner)
 		return len(found) == 1
 	})
-	if o := found[0]; o.leader.ID != under || o.Getenv("MUSTER_AGENT") != "a" || o.Getenv("MUSTER") != "" {
-		t.Errorf("found %v, want %v", o.leader.ID, under)
+	if o := found[0]; o.leader.ID != orphan || o.Getenv("MUSTER_AGENT") != "a" || o.Getenv("MUSTER") != "" {
+		t.Errorf("found %v, want %v", o.leader.ID, orphan)
 	}
-	stranger := found[0]
-	stranger.leader.Started = 1
-	stranger.Stop()
+	reused := found[0]
+	reused.leader.Started = 1
+	reused.Stop()
 	select {
 	case <-ended:
-		t.Error("a stranger with its number was ended")
+		t.Error("a process that reuses the pid was stopped")
 	default:
 	}
 	found[0].Stop()
 	<-ended
 	if left := Orphans(owner); len(left) != 0 {
-		t.Errorf("left are %v", left)
+		t.Errorf("orphans remain: %v", left)
 	}
 }
 
-// TestRun_MarksItsCommandBeforeItBegins, whatever that does first.
-func TestRun_MarksItsCommandBeforeItBegins(t *testing.T) {
+func TestRun_MarksACommandBeforeItStarts(t *testing.T) {
 	t.Parallel()
 	out := &syncBuffer{}
 	if err := Run(t.Context(), Command{Line: `echo "$MUSTER_RUN $$ $0 $#"`, Owner: "hive/h1", Out: out}); err != nil {
@@ -96,6 +95,6 @@ func TestRun_MarksItsCommandBeforeItBegins(t *testing.T) {
 	self, _ := process.Self()
 	f := strings.Fields(out.String())
 	if len(f) != 8 || f[0] != "hive/h1" || f[1] != fmt.Sprint(self.PID) || f[2] != fmt.Sprint(self.Started) || f[3] != f[5] || f[6] != "sh" || f[7] != "0" {
-		t.Errorf("it saw %q; want hive/h1, this process, its own number and start time, its number again, and sh 0", f)
+		t.Errorf("the command saw %q; want hive/h1, this process, its own pid and start time, its pid again, and sh 0", f)
 	}
 }

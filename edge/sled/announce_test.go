@@ -55,9 +55,9 @@ func (f *fleet) message(b wire.Baseboard) *jetstream.RawStreamMsg {
 func TestBus_Announcement(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 1)
-		f.config = func(s *Sled) { s.announceInterval = time.Hour } // it is not the clock that makes it announce itself
+		f.config = func(s *Sled) { s.announceInterval = time.Hour } // rules out periodic announcements
 		f.up(board(1))
-		natstest.Eventually(t, waitTimeout, "it is announced", func() bool { return f.announced(board(1)) != "" })
+		natstest.Eventually(t, waitTimeout, "the sled is announced", func() bool { return f.announced(board(1)) != "" })
 		key := f.identity(board(1)).ExchangeKey
 		want := `{"baseboard":{"part_number":"913-0000019","serial_number":"2FAKE001"},"committed_epoch":null,"exchange_key":"` + key +
 			`","network_generation":0,"prepared_epoch":null,"rack_id":null,"started":false}`
@@ -67,7 +67,7 @@ func TestBus_Announcement(t *testing.T) {
 		if ttl := f.message(board(1)).Header.Get(jetstream.MsgTTLHeader); ttl != "30s" {
 			t.Errorf("TTL %q", ttl)
 		}
-		// A change shows at once, with the same TTL.
+		// A change is announced at once, with the same TTL.
 		f.mustRequest(board(1), wire.SledNetwork, networkRequest(3), nil)
 		natstest.Eventually(t, waitTimeout, "the change is announced", func() bool {
 			return strings.Contains(f.announced(board(1)), `"network_generation":3`)
@@ -76,9 +76,9 @@ func TestBus_Announcement(t *testing.T) {
 		if ttl := last.Header.Get(jetstream.MsgTTLHeader); ttl != "30s" {
 			t.Errorf("TTL of the change %q", ttl)
 		}
-		// So does a new connection: the server may have been away for longer than the announcement lives.
+		// A reconnect also causes an announcement, because the outage may have outlasted the TTL.
 		f.node.Restart()
-		natstest.Eventually(t, waitTimeout, "it is announced again", func() bool {
+		natstest.Eventually(t, waitTimeout, "the sled is announced again", func() bool {
 			return f.announced(board(1)) != "" && f.message(board(1)).Sequence > last.Sequence
 		})
 	})
@@ -93,21 +93,21 @@ func TestBus_AnnouncementIsRenewedAndExpires(t *testing.T) {
 		})
 		f.down(board(2))
 		gone := f.message(board(2)).Time
-		natstest.Eventually(t, 2*announceTTL, "the one that is gone has expired", func() bool {
+		natstest.Eventually(t, 2*announceTTL, "the stopped sled's announcement has expired", func() bool {
 			if f.announced(board(1)) == "" {
-				t.Fatal("the one that is there has expired, too")
+				t.Fatal("the running sled's announcement has expired")
 			}
 			return f.announced(board(2)) == ""
 		})
 		if lived := time.Since(gone); lived < announceTTL || lived > announceTTL+time.Second {
-			t.Errorf("it expired after %v, want %v", lived, announceTTL)
+			t.Errorf("the announcement expired after %v, want %v", lived, announceTTL)
 		}
 		before := f.message(board(1)).Time
 		time.Sleep(time.Until(before.Add(defaultAnnounceInterval * 3 / 2)))
 		if gap := f.message(board(1)).Time.Sub(before); gap != defaultAnnounceInterval {
 			t.Errorf("renewed after %v, want %v", gap, defaultAnnounceInterval)
 		}
-		// The bucket is deleted and made again: the sled is there again by itself.
+		// After the bucket is deleted and recreated, the sled announces itself again.
 		js, err := jetstream.New(f.bus.Conn())
 		if err != nil {
 			t.Fatal(err)
@@ -117,8 +117,8 @@ func TestBus_AnnouncementIsRenewedAndExpires(t *testing.T) {
 		if err := js.DeleteKeyValue(ctx, wire.BucketSleds); err != nil {
 			t.Fatal(err)
 		}
-		other := f.connect("another that makes it")
+		other := f.connect("bucket creator")
 		other.Bucket(runtime.Sleds)
-		natstest.Eventually(t, waitTimeout, "it is announced again", func() bool { return f.announced(board(1)) != "" })
+		natstest.Eventually(t, waitTimeout, "the sled is announced again", func() bool { return f.announced(board(1)) != "" })
 	})
 }

@@ -69,10 +69,10 @@ func TestBus_CoordinatorRestartedInTheMiddle(t *testing.T) {
 		f.up(board(5))
 		f.up(board(1))
 		if again := f.waitForAcks(board(1), 5); !again.Equal(config) {
-			t.Error("after its restart it has another configuration")
+			t.Error("the restarted coordinator has a different configuration")
 		}
 		seen := map[string]int{} // by commitments
-		for range 4 {            // the coordinator asks itself without the bus
+		for range 4 {            // the coordinator prepares itself without NATS
 			m, err := prepares.NextMsg(10 * time.Second)
 			if err != nil {
 				t.Fatal(err)
@@ -94,7 +94,8 @@ func TestBus_CoordinatorRestartedInTheMiddle(t *testing.T) {
 	})
 }
 
-// The server is gone for a while in the middle: the coordinator goes on, and the sleds announce themselves again.
+// The server restarts during the distribution. The coordinator continues, and the sleds announce
+// themselves again.
 func TestBus_ServerRestartedInTheMiddle(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 4)
@@ -113,8 +114,8 @@ func TestBus_ServerRestartedInTheMiddle(t *testing.T) {
 	})
 }
 
-// A sled comes before its server, and before the bucket.
-func TestBus_ComesFirst(t *testing.T) {
+// The sled starts before the server is up and before the bucket exists.
+func TestBus_SledStartsBeforeTheServer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Reserve(t)
 		log := &logBuffer{}
@@ -127,15 +128,15 @@ func TestBus_ComesFirst(t *testing.T) {
 		go func() {
 			done <- Run(ctx, Config{Baseboard: board(1), Dir: t.TempDir(), Bus: bus, Log: log.logger(), Output: log})
 		}()
-		natstest.Eventually(t, waitTimeout, "it says that it is not announced", func() bool {
+		natstest.Eventually(t, waitTimeout, "the failed announcement is logged", func() bool {
 			return strings.Contains(log.String(), "announcement failed")
 		})
 		node.Up()
 		f := &fleet{t: t, node: node, log: log}
 		f.bus = f.connect("caller")
-		natstest.Eventually(t, waitTimeout, "it answers", func() bool { return f.request(board(1), wire.SledIdentity, nil, nil) == nil })
+		natstest.Eventually(t, waitTimeout, "the sled replies", func() bool { return f.request(board(1), wire.SledIdentity, nil, nil) == nil })
 		f.bus.Bucket(runtime.Sleds)
-		natstest.Eventually(t, waitTimeout, "it is announced", func() bool { return f.announced(board(1)) != "" })
+		natstest.Eventually(t, waitTimeout, "the sled is announced", func() bool { return f.announced(board(1)) != "" })
 		cancel()
 		if err := <-done; err != nil {
 			t.Error(err)

@@ -18,10 +18,10 @@ import (
 	"muster/wire"
 )
 
-func TestCoordinate_AllAtOnce(t *testing.T) {
+func TestCoordinate_NeedsNoRetryIfAllReply(t *testing.T) {
 	runScenario(t, 5, func(t *testing.T, w *simRack) {
 		began := time.Now()
-		var asked sync.Map // of others, by op and sled
+		var asked sync.Map // requests to other members, by op and sled
 		w.intercept = func(to wire.Baseboard, op string, _ any) error {
 			if _, again := asked.LoadOrStore(op+" "+to.String(), true); again && op != "" && to != board(1) {
 				t.Errorf("%v was asked for %s again", to, op)
@@ -34,7 +34,7 @@ func TestCoordinate_AllAtOnce(t *testing.T) {
 		}
 		w.intercept = nil
 		if took := time.Since(began); took != 0 {
-			t.Errorf("it waited for %v", took)
+			t.Errorf("the coordinator waited for %v", took)
 		}
 		w.commit(1, boards(5)...)
 		u, err := w.unlock(board(4))
@@ -78,7 +78,8 @@ func TestCoordinate_ALateSled(t *testing.T) {
 			t.Fatalf("acks %s", got)
 		}
 		w.commit(1, boards(5)...)
-		// Everybody knows its key: it can recover the secret from any of the others.
+		// Every member has the late sled's key, so that sled can recover the secret from any of the
+		// others.
 		w.silence(true, board(1), board(2))
 		if u, err := w.unlock(board(3)); err != nil || fmt.Sprint(u.From) != fmt.Sprint([]wire.Baseboard{board(3), board(4), board(5)}) {
 			t.Errorf("%+v, %v", u, err)
@@ -86,9 +87,9 @@ func TestCoordinate_ALateSled(t *testing.T) {
 	})
 }
 
-// The coordinator is killed whenever a request is on its way, and comes back: it goes on by itself, with the configuration
-// that was seen already.
-func TestCoordinate_GoesOnAfterItsRestart(t *testing.T) {
+// The coordinator is killed after various numbers of requests. After its restart it resumes by
+// itself, with the same configuration.
+func TestCoordinate_ResumesAfterARestart(t *testing.T) {
 	for _, die := range []int{0, 1, 3, 4, 6} { // 4 identities, 4 prepares
 		t.Run(fmt.Sprint(die), func(t *testing.T) {
 			runScenario(t, 5, func(t *testing.T, w *simRack) {
@@ -129,9 +130,9 @@ func TestCoordinate_GoesOnAfterItsRestart(t *testing.T) {
 	}
 }
 
-// Each epoch carries the secrets of those before, with other members and another coordinator, from a threshold of the old
-// members; what was never committed is not among them.
-func TestCoordinate_CarriesSecretsOn(t *testing.T) {
+// Each epoch preserves the secrets of the earlier committed epochs, even with other members and
+// another coordinator. That needs only a threshold of the old members.
+func TestCoordinate_PreservesEarlierSecrets(t *testing.T) {
 	runScenario(t, 6, func(t *testing.T, w *simRack) {
 		w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 		synctest.Wait()
@@ -149,10 +150,10 @@ func TestCoordinate_CarriesSecretsOn(t *testing.T) {
 			t.Fatalf("acks %s", got)
 		}
 		if got := w.acked(board(1)); got != string(wire.NotCoordinator) {
-			t.Errorf("the one before: %s", got)
+			t.Errorf("the previous coordinator: %s", got)
 		}
 		w.commit(3, board(1), board(2), board(3), board(6))
-		third, err := w.unlock(board(6)) // who was no member of epoch 1
+		third, err := w.unlock(board(6)) // not a member of epoch 1
 		if err != nil || third.Epoch != 3 || len(third.Prior) != 1 || third.Prior[0] != (PriorSecret{1, first.Fingerprint}) {
 			t.Fatalf("%+v, %v; want epoch 1 with %s", third, err, first.Fingerprint)
 		}
@@ -164,7 +165,7 @@ func TestCoordinate_CarriesSecretsOn(t *testing.T) {
 		if err != nil || fmt.Sprint(u.Prior) != fmt.Sprint(want) {
 			t.Errorf("%+v, %v; want %v", u, err, want)
 		}
-		// Who is no longer a member gets no share.
+		// A removed member gets no share.
 		w.silence(false, board(4), board(5))
 		if _, err := w.unlock(board(5)); err == nil {
 			t.Error("a sled that was removed recovers the old secret")
@@ -172,8 +173,9 @@ func TestCoordinate_CarriesSecretsOn(t *testing.T) {
 	})
 }
 
-// The secret before cannot be recovered yet: the coordinator says so, goes on when it can, also after its restart.
-func TestCoordinate_WaitsForTheSecretBefore(t *testing.T) {
+// While the previous secret cannot be recovered, the coordinator reports Busy. It continues once it
+// can, even after a restart.
+func TestCoordinate_WaitsForThePreviousSecret(t *testing.T) {
 	runScenario(t, 5, func(t *testing.T, w *simRack) {
 		w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 		synctest.Wait()
@@ -194,9 +196,9 @@ func TestCoordinate_WaitsForTheSecretBefore(t *testing.T) {
 	})
 }
 
-// A coordinator whose disk is full has the secret before, and cannot store what it deals. It says so, at every attempt, so that
-// another takes over.
-func TestCoordinate_CannotStoreWhatItDeals(t *testing.T) {
+// A coordinator with a full disk recovers the previous secret, but cannot save the new shares. It
+// reports the error throughout its retries, so that the control plane chooses another coordinator.
+func TestCoordinate_ReportsAFullDisk(t *testing.T) {
 	runScenario(t, 4, func(t *testing.T, w *simRack) {
 		w.do(board(1), reconfigureRequest(1, nil, boards(4)...))
 		synctest.Wait()
@@ -214,7 +216,7 @@ func TestCoordinate_CannotStoreWhatItDeals(t *testing.T) {
 		time.Sleep(shareTimeout + retryMax)
 		for range 30 {
 			if got := w.acked(board(1)); got != string(wire.Internal) {
-				t.Fatalf("it says %s", got)
+				t.Fatalf("on a full disk: %s", got)
 			}
 			time.Sleep(time.Second / 3)
 		}
@@ -223,7 +225,7 @@ func TestCoordinate_CannotStoreWhatItDeals(t *testing.T) {
 		}
 		time.Sleep(retryMax)
 		if got := w.acked(board(1)); got != "1234" {
-			t.Errorf("there is room again: %s", got)
+			t.Errorf("after space was freed: %s", got)
 		}
 	})
 }
@@ -233,7 +235,8 @@ func TestCoordinate_Superseded(t *testing.T) {
 		w.silence(true, board(4))
 		w.do(board(1), reconfigureRequest(1, nil, boards(4)...))
 		time.Sleep(time.Minute)
-		// The control plane gave it up, and another coordinates; the first hears of it from a member.
+		// The control plane appoints another coordinator. The first one learns of that from a
+		// member.
 		w.silence(true, board(1))
 		w.silence(false, board(4))
 		w.do(board(2), reconfigureRequest(2, nil, boards(4)...))
@@ -267,7 +270,7 @@ func TestCoordinate_Superseded(t *testing.T) {
 	})
 }
 
-func TestCoordinate_ASledIsWipedAndBack(t *testing.T) {
+func TestCoordinate_PreparesAWipedSledAgain(t *testing.T) {
 	runScenario(t, 4, func(t *testing.T, w *simRack) {
 		w.do(board(1), reconfigureRequest(1, nil, boards(4)...))
 		if got := w.acked(board(1)); got != "1234" {
@@ -279,7 +282,7 @@ func TestCoordinate_ASledIsWipedAndBack(t *testing.T) {
 		if err := w.request(context.Background(), board(3), "", quorum.Commit{RackID: rack, Epoch: 1}, nil); code(err) != wire.NotPrepared {
 			t.Fatalf("%v", err)
 		}
-		w.do(board(1), reconfigureRequest(1, nil, boards(4)...)) // again: it looks
+		w.do(board(1), reconfigureRequest(1, nil, boards(4)...)) // a repeat makes the coordinator recheck the members
 		if got := w.acked(board(1)); got != "1234" {
 			t.Fatalf("acks %s", got)
 		}
@@ -313,7 +316,7 @@ func TestCoordinate_ResetInTheMiddle(t *testing.T) {
 	})
 }
 
-// A sled that answers garbage, or refuses, is a sled that has not answered.
+// A malformed reply or a rejection does not count as an ack.
 func TestCoordinate_Garbage(t *testing.T) {
 	runScenario(t, 4, func(t *testing.T, w *simRack) {
 		lie := func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error {
@@ -331,17 +334,17 @@ func TestCoordinate_Garbage(t *testing.T) {
 		if got := w.acked(board(1)); got != "14" {
 			t.Errorf("acks %s", got)
 		}
-		if said := w.log.String(); !strings.Contains(said, "invalid identity reply") || !strings.Contains(said, "Busy") {
-			t.Errorf("the log does not say why:\n%s", said)
+		if logged := w.log.String(); !strings.Contains(logged, "invalid identity reply") || !strings.Contains(logged, "Busy") {
+			t.Errorf("the log does not say why:\n%s", logged)
 		}
-		// Said once, not at each attempt.
+		// The error is logged once, not at each attempt.
 		if n := strings.Count(w.log.String(), "invalid identity reply"); n != 1 {
-			t.Errorf("said %d times", n)
+			t.Errorf("logged %d times", n)
 		}
 	})
 }
 
-func TestUnlock_SaysWhatIsMissing(t *testing.T) {
+func TestUnlock_ErrorNamesTheMissingShares(t *testing.T) {
 	runScenario(t, 5, func(t *testing.T, w *simRack) {
 		if _, err := w.unlock(board(1)); !errors.Is(err, ErrNotCommitted) {
 			t.Errorf("a free sled: %v", err)
@@ -359,8 +362,7 @@ func TestUnlock_SaysWhatIsMissing(t *testing.T) {
 	})
 }
 
-// One wrong share among the answers is left out; the right ones suffice.
-func TestUnlock_AMemberLies(t *testing.T) {
+func TestUnlock_IgnoresAWrongShare(t *testing.T) {
 	runScenario(t, 5, func(t *testing.T, w *simRack) {
 		w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
 		synctest.Wait()
@@ -377,7 +379,7 @@ func TestUnlock_AMemberLies(t *testing.T) {
 				return nil
 			}
 			if _, ok := body.(quorum.ShareRequest); ok {
-				time.Sleep(time.Second) // the liar is the first
+				time.Sleep(time.Second) // the wrong share arrives first
 			}
 			return w.request(ctx, to, op, body, reply)
 		}
@@ -387,7 +389,7 @@ func TestUnlock_AMemberLies(t *testing.T) {
 		}
 		for _, b := range got.from {
 			if b == board(2) {
-				t.Error("its share was taken")
+				t.Error("the wrong share was used")
 			}
 		}
 	})

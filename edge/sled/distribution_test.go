@@ -70,11 +70,11 @@ func expect(t *testing.T, p *distribution, after time.Duration, want string) []s
 	return steps
 }
 
-func TestSpread_AllAnswer(t *testing.T) {
+func TestDistribution_AllMembersReply(t *testing.T) {
 	p := newTestDistribution(3)
 	expect(t, p, 0, "2? 3?")
 	p.onIdentity(board(2), identityOf(board(2)))
-	expect(t, p, 1, "") // the last key is on its way
+	expect(t, p, 1, "") // the last probe is still in flight
 	p.onIdentity(board(3), identityOf(board(3)))
 	expect(t, p, 2, "1:123 2:123 3:123")
 	for _, b := range boards(3) {
@@ -89,14 +89,14 @@ func TestSpread_AllAnswer(t *testing.T) {
 	expect(t, p, time.Hour, "")
 }
 
-// An operator who mistyped a sled sees that it is the one that is missing.
-func TestSpread_OneIsSilent(t *testing.T) {
+// Only the unreachable member's ack is missing, which shows an operator which sled was mistyped.
+func TestDistribution_OneMemberIsUnreachable(t *testing.T) {
 	p := newTestDistribution(4)
 	asked := expect(t, p, 0, "2? 3? 4?")
 	p.onIdentity(board(2), identityOf(board(2)))
 	p.onIdentity(board(3), identityOf(board(3)))
 	if !p.onFailure(asked[2], runtime.ErrSilent, start) {
-		t.Error("a silent member is no news")
+		t.Error("the first failure is not reported as new")
 	}
 	partial := expect(t, p, 0, "1:123 2:123 3:123")
 	for _, s := range partial {
@@ -105,27 +105,27 @@ func TestSpread_OneIsSilent(t *testing.T) {
 	if ackList(p) != "123" || p.done() {
 		t.Fatalf("acks %s, done %v", ackList(p), p.done())
 	}
-	// It is asked again with growing pauses.
-	var pauses []time.Duration
+	// The member is probed again with backoff.
+	var delays []time.Duration
 	now := start
 	for range 7 {
 		next := p.nextRetry()
-		pauses = append(pauses, next.Sub(now))
+		delays = append(delays, next.Sub(now))
 		now = next
 		if p.onFailure(expect(t, p, now.Sub(start), "4?")[0], runtime.ErrSilent, now) {
-			t.Error("the same silence is news again")
+			t.Error("a repeated failure is reported as new")
 		}
 	}
 	ms := time.Millisecond
-	if want := []time.Duration{250 * ms, 500 * ms, 1000 * ms, 2000 * ms, 4000 * ms, 5000 * ms, 5000 * ms}; !slices.Equal(pauses, want) {
-		t.Errorf("pauses %v, want %v", pauses, want)
+	if want := []time.Duration{250 * ms, 500 * ms, 1000 * ms, 2000 * ms, 4000 * ms, 5000 * ms, 5000 * ms}; !slices.Equal(delays, want) {
+		t.Errorf("pauses %v, want %v", delays, want)
 	}
-	// It comes: the others get its key, and only then it gets its share.
+	// The member replies. The others get its key before it gets its share.
 	expect(t, p, time.Minute, "4?")
 	p.onIdentity(board(4), identityOf(board(4)))
 	all := expect(t, p, time.Minute, "1:1234 2:1234 3:1234")
 	if ackList(p) != "" {
-		t.Errorf("acks %s, though nobody has all keys", ackList(p))
+		t.Errorf("acks %s, although no member has all keys", ackList(p))
 	}
 	for _, s := range all {
 		expect(t, p, time.Minute, "")
@@ -137,14 +137,14 @@ func TestSpread_OneIsSilent(t *testing.T) {
 	}
 }
 
-func TestSpread_LateAnswersCount(t *testing.T) {
+func TestDistribution_AcceptsLateReplies(t *testing.T) {
 	p := newTestDistribution(3)
 	p.takeDueSteps(start)
 	p.onIdentity(board(2), identityOf(board(2)))
 	p.onIdentity(board(3), identityOf(board(3)))
 	first := expect(t, p, 0, "1:123 2:123 3:123")
 	expect(t, p, 1999*time.Millisecond, "")
-	again := expect(t, p, 2*time.Second, "1:123 2:123 3:123") // nobody has answered
+	again := expect(t, p, 2*time.Second, "1:123 2:123 3:123") // no member has replied
 	for _, s := range first {
 		p.onAck(s.member, s.keysVersion)
 	}
@@ -152,11 +152,11 @@ func TestSpread_LateAnswersCount(t *testing.T) {
 		t.Error("late acks do not count")
 	}
 	if p.onFailure(again[1], runtime.ErrSilent, start) || !p.done() {
-		t.Error("what failed before it was answered counts")
+		t.Error("an obsolete failure counts")
 	}
 }
 
-func TestSpread_WipedAndBack(t *testing.T) {
+func TestDistribution_WipedMemberIsPreparedLast(t *testing.T) {
 	p := newTestDistribution(3)
 	p.takeDueSteps(start)
 	p.onIdentity(board(2), identityOf(board(2)))
@@ -164,8 +164,8 @@ func TestSpread_WipedAndBack(t *testing.T) {
 	steps := expect(t, p, 0, "1:123 2:123 3:123")
 	p.onAck(board(1), p.keysVersion)
 	p.onAck(board(2), p.keysVersion)
-	// The third was wiped before its share came: that does not open. It is asked who it is, and has another key.
-	p.onFailure(steps[2], wire.Errorf(wire.ShareMismatch, "does not open"), start)
+	// Sled 3 was wiped before its share arrived, and cannot decrypt it. A probe finds its new key.
+	p.onFailure(steps[2], wire.Errorf(wire.ShareMismatch, "cannot decrypt"), start)
 	expect(t, p, 0, "")
 	expect(t, p, 250*time.Millisecond, "3?")
 	p.onIdentity(board(3), wire.Identity{Baseboard: board(3), ExchangeKey: "another"})
@@ -180,7 +180,7 @@ func TestSpread_WipedAndBack(t *testing.T) {
 	if !p.done() {
 		t.Error("not done")
 	}
-	// Later it is wiped once more, and the control plane asks to look.
+	// Later it is wiped again, and the control plane requests a recheck.
 	p.recheckAll()
 	expect(t, p, time.Minute, "1? 2? 3?")
 	for _, b := range boards(2) {
@@ -188,22 +188,22 @@ func TestSpread_WipedAndBack(t *testing.T) {
 	}
 	expect(t, p, time.Minute, "")
 	p.onIdentity(board(3), wire.Identity{Baseboard: board(3), ExchangeKey: "a third"})
-	for _, s := range expect(t, p, time.Minute, "1:123 2:123") { // its share must be of use to the others when it has it
+	for _, s := range expect(t, p, time.Minute, "1:123 2:123") { // the others need its new key before it gets its share
 		p.onAck(s.member, s.keysVersion)
 	}
 	expect(t, p, time.Minute, "3:123")
 }
 
-func TestSpread_RefusedGrowsItsPauses(t *testing.T) {
+func TestDistribution_BacksOffAfterRejections(t *testing.T) {
 	p := newTestDistribution(3)
 	p.takeDueSteps(start)
 	p.onIdentity(board(2), identityOf(board(2)))
 	p.onIdentity(board(3), identityOf(board(3)))
 	steps := p.takeDueSteps(start)
-	now, news := start, 0
-	for range 4 { // the second belongs to another rack: it says who it is, and refuses
+	now, newErrors := start, 0
+	for range 4 { // sled 2 belongs to another rack: it replies to probes, and rejects prepares
 		if p.onFailure(steps[1], wire.Errorf(wire.WrongRack, "not ours"), now) {
-			news++
+			newErrors++
 		}
 		now = p.peers[board(2)].retryAt
 		p.takeDueSteps(now)
@@ -211,12 +211,12 @@ func TestSpread_RefusedGrowsItsPauses(t *testing.T) {
 		steps = p.takeDueSteps(now)
 		steps = append(steps[:0:0], step{}, steps[slices.IndexFunc(steps, func(s step) bool { return s.member == board(2) })])
 	}
-	if news != 1 || now.Sub(start) != 3750*time.Millisecond {
-		t.Errorf("news %d, four pauses of %v", news, now.Sub(start))
+	if newErrors != 1 || now.Sub(start) != 3750*time.Millisecond {
+		t.Errorf("%d new errors, four delays of %v in total", newErrors, now.Sub(start))
 	}
 }
 
-func TestSpread_EndsWhenSuperseded(t *testing.T) {
+func TestDistribution_EndsWhenSuperseded(t *testing.T) {
 	p := newTestDistribution(3)
 	p.takeDueSteps(start)
 	p.onIdentity(board(2), identityOf(board(2)))
@@ -224,18 +224,18 @@ func TestSpread_EndsWhenSuperseded(t *testing.T) {
 	steps := p.takeDueSteps(start)
 	p.onFailure(steps[2], fmt.Errorf("ask: %w", errStaleEpoch(7)), start)
 	if !p.superseded || !p.nextRetry().IsZero() {
-		t.Error("it goes on")
+		t.Error("the distribution continues after StaleEpoch")
 	}
 	expect(t, p, time.Hour, "")
 	p = newTestDistribution(3)
 	id := identityOf(board(2))
 	id.RackID, id.PreparedEpoch = ptr("another-rack"), ptr(uint64(2))
 	if p.onIdentity(board(2), id); p.superseded {
-		t.Error("another rack's epochs are taken for this one's")
+		t.Error("another rack's epochs supersede this one")
 	}
 	id.RackID = ptr(rack)
 	if p.onIdentity(board(2), id); !p.superseded {
-		t.Error("it prepares others for an epoch that one member has left behind")
+		t.Error("the distribution continues although a member has a newer epoch")
 	}
 }
 
@@ -261,7 +261,7 @@ func (m *fakeMember) executeStep(s step) (wire.Identity, error) {
 	}
 	for _, k := range s.keys {
 		if k.Member == s.member && k.Key != m.key {
-			return wire.Identity{}, errors.New("does not open")
+			return wire.Identity{}, errors.New("cannot decrypt")
 		}
 		m.keys[k.Member] = k.Key
 	}
@@ -269,9 +269,9 @@ func (m *fakeMember) executeStep(s step) (wire.Identity, error) {
 	return wire.Identity{}, nil
 }
 
-// Whatever is lost, late, refused or wiped: once all have acked at some time, all hold all keys, unless one was wiped; and
-// once all answer, all ack.
-func TestSpread_Property(t *testing.T) {
+// With any lost, late or rejected requests and wiped members: once every member has acked, all hold
+// all keys, unless one was wiped; and once all members reply, all ack.
+func TestDistribution_Property(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(3, 6).Draw(t, "members")
 		p := newTestDistribution(n)
@@ -284,7 +284,7 @@ func TestSpread_Property(t *testing.T) {
 			id  wire.Identity
 			err error
 		}
-		var flying []late // answered, and not heard yet
+		var inFlight []late // replies that have not been delivered
 		shown := map[wire.Baseboard]bool{}
 		now, wiped := start, false
 		take := func(l late) {
@@ -311,7 +311,7 @@ func TestSpread_Property(t *testing.T) {
 			for _, s := range p.takeDueSteps(now) {
 				if rapid.IntRange(0, 9).Draw(t, "lost") > 0 {
 					id, err := sims[s.member].executeStep(s)
-					flying = append(flying, late{s, id, err})
+					inFlight = append(inFlight, late{s, id, err})
 				}
 			}
 			switch rapid.IntRange(0, 9).Draw(t, "event") {
@@ -330,19 +330,19 @@ func TestSpread_Property(t *testing.T) {
 			case 3, 4:
 				now = now.Add(time.Duration(rapid.IntRange(1, 6000).Draw(t, "ms")) * time.Millisecond)
 			default:
-				if len(flying) > 0 {
-					i := rapid.IntRange(0, len(flying)-1).Draw(t, "which")
-					l := flying[i]
-					flying = slices.Delete(flying, i, i+1)
+				if len(inFlight) > 0 {
+					i := rapid.IntRange(0, len(inFlight)-1).Draw(t, "which")
+					l := inFlight[i]
+					inFlight = slices.Delete(inFlight, i, i+1)
 					take(l)
 				}
 			}
 		}
-		// From here on everybody answers.
+		// From here on, every member replies.
 		for _, m := range sims {
 			m.dead = false
 		}
-		for _, l := range flying {
+		for _, l := range inFlight {
 			take(l)
 		}
 		p.recheckAll()
@@ -353,7 +353,7 @@ func TestSpread_Property(t *testing.T) {
 				break
 			}
 			if i > 50 {
-				t.Fatalf("it does not end: acks %v", p.acks())
+				t.Fatalf("the distribution does not finish: acks %v", p.acks())
 			}
 			for _, s := range steps {
 				id, err := sims[s.member].executeStep(s)

@@ -45,7 +45,7 @@ func (f *fleet) startTimesOut() {
 }
 
 // A command outlives its request, and a retry waits for the same run.
-func TestHooks_LongerThanItsRequest(t *testing.T) {
+func TestHooks_OutliveTheirRequest(t *testing.T) {
 	t.Parallel()
 	f, out := startSlowly(t, `while ! test -e go; do sleep 0.02; done`)
 	f.startTimesOut()
@@ -60,8 +60,8 @@ func TestHooks_LongerThanItsRequest(t *testing.T) {
 	}
 }
 
-// A sled that stops ends a running command, and does not count it as a success.
-func TestHooks_EndWithTheSled(t *testing.T) {
+// A sled that stops cancels a running command, and does not count it as a success.
+func TestHooks_StopWithTheSled(t *testing.T) {
 	t.Parallel()
 	f, _ := startSlowly(t, `exec sleep 120`) // if the sled waited, this would succeed
 	f.down(board(1))
@@ -71,8 +71,8 @@ func TestHooks_EndWithTheSled(t *testing.T) {
 	}
 }
 
-// A command that hangs is stopped when a newer config comes or its rack is reset; what comes after it gets its turn.
-func TestHooks_StopWhatIsNotWantedAnyMore(t *testing.T) {
+// A hung command is cancelled after a newer config or a reset, so that the next command can run.
+func TestHooks_CancelObsoleteRuns(t *testing.T) {
 	t.Parallel()
 	s, out := newSled(t, t.TempDir(), board(1), &logBuffer{}), t.TempDir()
 	s.hooks.obsoleteGrace = 10 * time.Millisecond
@@ -94,7 +94,7 @@ func TestHooks_StopWhatIsNotWantedAnyMore(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- ask(ctx) }()
-		natstest.Eventually(t, waitTimeout, "it runs", func() bool { return read(t, out, "runs") == runs })
+		natstest.Eventually(t, waitTimeout, "the command runs", func() bool { return read(t, out, "runs") == runs })
 		cancel()
 		if err := <-done; code(err) != wire.DeadlineExceeded {
 			t.Fatal(err)
@@ -138,30 +138,30 @@ func TestHooks_NetworkOfTheNextRack(t *testing.T) {
 		_, err := s.configure(ctx, &runtime.Request[wire.SledNetworkConfig]{Body: networkRequest(1)})
 		return err
 	}
-	askAndLeave := func() { // not before it is recorded: a request that nobody waits for changes nothing
+	requestAndCancel := func() { // cancels only once the request is saved, because a cancelled request changes nothing
 		t.Helper()
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- configure(ctx) }()
-		natstest.Eventually(t, waitTimeout, "it is recorded", func() bool { return s.state.Load().network != nil })
+		natstest.Eventually(t, waitTimeout, "the request is saved", func() bool { return s.state.Load().network != nil })
 		cancel()
 		if err := <-done; code(err) != wire.DeadlineExceeded {
 			t.Fatal(err)
 		}
 	}
 	join("first")
-	askAndLeave()
-	natstest.Eventually(t, waitTimeout, "it runs", func() bool { return read(t, out, "runs") != "" })
+	requestAndCancel()
+	natstest.Eventually(t, waitTimeout, "the command runs", func() bool { return read(t, out, "runs") != "" })
 	if _, err := s.reset(t.Context(), &runtime.Request[wire.SledForget]{Body: wire.SledForget{RackID: "first"}}); err != nil {
 		t.Fatal(err)
 	}
 	join("second")
-	askAndLeave()
+	requestAndCancel()
 	touch(t, out, "go")
 	if err := configure(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if got := read(t, out, "runs"); got != "first\nsecond\n" || s.state.Load().appliedGeneration != 1 {
-		t.Errorf("written %d after runs for\n%s", s.state.Load().appliedGeneration, got)
+		t.Errorf("applied generation %d after runs for\n%s", s.state.Load().appliedGeneration, got)
 	}
 }

@@ -52,8 +52,8 @@ func touch(t *testing.T, dir, name string) {
 	}
 }
 
-// The field report of a sled that acks prepare and commit and fails its start three times.
-func TestHooks_StartFailsAndIsTriedAgain(t *testing.T) {
+// A sled acks prepare and commit, and its on-start hook then fails three times.
+func TestHooks_FailedStartIsRetried(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f, out := newFleetWithHooks(t, `echo "$MUSTER_SLED_ID $MUSTER_SUBNET $MUSTER_RACK_ID" >> runs; test -e ok || { echo "no power" >&2; exit 3; }`, "")
 		for range 3 {
@@ -74,7 +74,7 @@ func TestHooks_StartFailsAndIsTriedAgain(t *testing.T) {
 		f.mustRequest(board(1), wire.SledStart, startRequest(), nil)
 		f.mustRequest(board(1), wire.SledStart, startRequest(), nil)
 		if !f.identity(board(1)).Started {
-			t.Error("it is not started")
+			t.Error("the sled is not started")
 		}
 		b := startRequest().Body
 		if got, want := read(t, out, "runs"), strings.Repeat(b.ID+" "+b.Subnet.Net+" "+b.RackID+"\n", 4); got != want {
@@ -84,16 +84,16 @@ func TestHooks_StartFailsAndIsTriedAgain(t *testing.T) {
 }
 
 // On each later start of the process the on-start command is run once more, until it succeeds; on-network is not.
-func TestHooks_AgainAtALaterStart(t *testing.T) {
+func TestHooks_OnStartRerunsAfterARestart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		// A run is counted only when its outcome is settled.
+		// A run is counted only once its outcome is decided.
 		f, out := newFleetWithHooks(t, `test ! -e broken; outcome=$?; echo >> starts; exit $outcome`, `echo >> networks`)
 		f.mustRequest(board(1), wire.SledStart, startRequest(), nil)
 		f.mustRequest(board(1), wire.SledNetwork, networkRequest(1), nil)
 		f.down(board(1))
 		touch(t, out, "broken")
 		f.up(board(1))
-		natstest.Eventually(t, waitTimeout, "it was tried again twice", func() bool { return len(read(t, out, "starts")) >= 3 })
+		natstest.Eventually(t, waitTimeout, "the hook was retried twice", func() bool { return len(read(t, out, "starts")) >= 3 })
 		if id := f.identity(board(1)); !id.Started || id.NetworkGeneration != 1 {
 			t.Errorf("%+v", id)
 		}
@@ -101,10 +101,10 @@ func TestHooks_AgainAtALaterStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		n := len(read(t, out, "starts"))
-		natstest.Eventually(t, waitTimeout, "it was tried once more", func() bool { return len(read(t, out, "starts")) == n+1 })
+		natstest.Eventually(t, waitTimeout, "the hook was retried once more", func() bool { return len(read(t, out, "starts")) == n+1 })
 		f.mustRequest(board(1), wire.SledStart, startRequest(), nil)
 		f.mustRequest(board(1), wire.SledNetwork, networkRequest(1), nil)
-		f.down(board(1)) // waits for what runs
+		f.down(board(1)) // waits for running hooks
 		if got := len(read(t, out, "starts")); got != n+1 {
 			t.Errorf("run %d times, want %d", got, n+1)
 		}
@@ -123,7 +123,7 @@ func TestHooks_Network(t *testing.T) {
 		if got, want := read(t, out, "config-3"), string(encodeNetwork(networkRequest(3).Config)); !sameJSON(t, got, want) || !strings.Contains(got, "md5_auth_key") {
 			t.Errorf("on standard input: %s, want %s", got, want)
 		}
-		// The next one fails and prints all it got.
+		// The next run fails and prints its input.
 		touch(t, out, "broken")
 		err := f.request(board(1), wire.SledNetwork, networkRequest(5), nil)
 		if code(err) != wire.Internal || !strings.Contains(err.Error(), "on-network command failed: exit status 1: {") {
@@ -135,7 +135,7 @@ func TestHooks_Network(t *testing.T) {
 			}
 		}
 		if id := f.identity(board(1)); id.NetworkGeneration != 3 {
-			t.Errorf("not written, and yet %+v", id)
+			t.Errorf("after a failed hook: %+v", id)
 		}
 		if err := f.request(board(1), wire.SledNetwork, networkRequest(4), nil); code(err) != wire.StaleGeneration {
 			t.Errorf("%v", err)
@@ -164,7 +164,7 @@ func TestHooks_Run(t *testing.T) {
 	first := make(chan error, 1)
 	go func() { first <- h.run(t.Context(), "a", wanted, do) }()
 	<-began
-	// Its repeat does not wait longer than it may, and says what became of it.
+	// A retry returns at its deadline, with the outcome that the request is recorded.
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	err := h.run(ctx, "a", wanted, never)
@@ -182,13 +182,13 @@ func TestHooks_Run(t *testing.T) {
 	h.stop()
 	h.stop()
 	if err := h.run(t.Context(), "a", wanted, never); code(err) != wire.Unavailable || wire.AsError(err).Details["reason"] != wire.NotConnected {
-		t.Errorf("after the end: %v", err)
+		t.Errorf("after stop: %v", err)
 	}
 }
 
-// Who asks now and then is told why a command failed while nobody asked, in the same words until it succeeds; but not for
-// ever, when it does not come to an end any more.
-func TestHooks_SayWhyTheLastRunFailed(t *testing.T) {
+// A caller that polls gets the error of a run that failed between two polls, with the same text
+// until a run succeeds. Once a run has hung for slowRunAfter, the error says so.
+func TestHooks_ReturnThePreviousRunsError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHookRunner()
 		ask := func(takes time.Duration, result error) string {
@@ -220,15 +220,15 @@ func TestHooks_SayWhyTheLastRunFailed(t *testing.T) {
 	})
 }
 
-// While one command runs, what it is for may be done, be replaced by something newer, or be reset. What waited for its
-// turn looks again.
-func TestHooks_LookAgainBeforeTheyRun(t *testing.T) {
+// A queued run rechecks the state, because its work may have been done, replaced or reset while it
+// waited.
+func TestHooks_SkipObsoleteQueuedRuns(t *testing.T) {
 	log := &logBuffer{}
 	s := newSled(t, t.TempDir(), board(2), log)
 	s.OnNetwork = "echo ran $MUSTER_GENERATION"
 	take := func(generation uint64) {
 		t.Helper()
-		err := s.update(func(now *state) (*state, error) { return now.setNetwork(networkRequest(generation), false) })
+		err := s.update(func(cur *state) (*state, error) { return cur.setNetwork(networkRequest(generation), false) })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -35,7 +35,7 @@ func (f *fleet) raw(to wire.Baseboard, op, body string) *nats.Msg {
 	return m
 }
 
-// What the contract's table says, byte by byte, and what sleds refuse.
+// The sled's replies and errors match the contract's table.
 func TestBus_Contract(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 3)
@@ -142,12 +142,12 @@ func TestBus_PrepareOfAnotherCoordinator(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 		if err := f.request(board(3), wire.SledPrepare, body, nil); code(err) != wire.ShareMismatch {
-			t.Errorf("another's share: %v", err)
+			t.Errorf("another member's share: %v", err)
 		}
 	})
 }
 
-// Whatever is sent to whatever op, it is refused and the sled goes on as before.
+// Every op rejects malformed bodies, and the sled's state stays unchanged.
 func TestBus_Garbage(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newFleet(t, 1)
@@ -171,7 +171,7 @@ func TestBus_Garbage(t *testing.T) {
 			t.Errorf("%+v, was %+v", after, before)
 		}
 		if strings.Contains(f.log.String(), "panic") {
-			t.Error("something panicked")
+			t.Error("a handler panicked")
 		}
 	})
 }

@@ -12,14 +12,14 @@ import (
 	"muster/wire"
 )
 
-// One sled between two racks' coordinators, whatever they ask in whatever order: it belongs to one rack until it is reset,
-// its epochs and generations only rise, an epoch has one configuration, a commit stays, an equal repeat changes nothing,
-// and what it keeps comes back from disk as it was.
-func TestRules_Property(t *testing.T) {
+// One sled receives any sequence of requests from the coordinators of two racks. It belongs to one
+// rack until it is reset, its epochs and generations only increase, each epoch has one
+// configuration, no commit is lost, requests are idempotent, and its state survives encoding.
+func TestTransitions_Property(t *testing.T) {
 	c := newKeyring(t, 4)
 	me := board(2)
 	racks := []string{rack, "another-rack"}
-	// Deals are made once: what is drawn is which of them is sent.
+	// The deals are generated once; rapid only draws which of them is sent.
 	var deals []quorum.Deal
 	for _, r := range racks {
 		for epoch := uint64(1); epoch <= 4; epoch++ {
@@ -36,17 +36,17 @@ func TestRules_Property(t *testing.T) {
 			}
 		}
 	}
-	asks := make([]quorum.Prepare, len(deals))
+	prepares := make([]quorum.Prepare, len(deals))
 	for i, d := range deals {
-		asks[i] = c.prepare(d, me)
+		prepares[i] = c.prepare(d, me)
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		now := c.fresh(me)
+		cur := c.fresh(me)
 		configs := map[uint64]quorum.Configuration{}
 		for range rapid.IntRange(1, 30).Draw(t, "requests") {
 			epoch := rapid.Uint64Range(1, 4).Draw(t, "epoch")
 			r := rapid.SampledFrom(append(racks, rack, rack)).Draw(t, "rack")
-			var rule func(*state) (*state, error)
+			var transition func(*state) (*state, error)
 			reset := false
 			switch rapid.IntRange(0, 8).Draw(t, "op") {
 			case 0:
@@ -54,34 +54,34 @@ func TestRules_Property(t *testing.T) {
 				if last := rapid.Uint64Range(0, epoch-1).Draw(t, "last"); last > 0 {
 					o.LastCommittedEpoch = &last
 				}
-				rule = func(s *state) (*state, error) { return s.reconfigure(o) }
+				transition = func(s *state) (*state, error) { return s.reconfigure(o) }
 			case 1:
-				rule = func(s *state) (*state, error) { return s.deal(newCounter(), nil) }
+				transition = func(s *state) (*state, error) { return s.deal(newCounter(), nil) }
 			case 2, 3, 4:
-				ask := rapid.SampledFrom(asks).Draw(t, "prepare")
-				ask.Keys = ask.Keys[:rapid.IntRange(0, 3).Draw(t, "keys")]
-				rule = func(s *state) (*state, error) { return s.prepare(ask) }
+				request := rapid.SampledFrom(prepares).Draw(t, "prepare")
+				request.Keys = request.Keys[:rapid.IntRange(0, 3).Draw(t, "keys")]
+				transition = func(s *state) (*state, error) { return s.prepare(request) }
 			case 5, 6:
-				rule = func(s *state) (*state, error) { return s.commit(quorum.Commit{RackID: r, Epoch: epoch}) }
+				transition = func(s *state) (*state, error) { return s.commit(quorum.Commit{RackID: r, Epoch: epoch}) }
 			case 7:
-				done := rapid.Bool().Draw(t, "done")
-				rule = func(s *state) (*state, error) { return s.setNetwork(networkRequest(epoch), done) }
+				noHook := rapid.Bool().Draw(t, "done")
+				transition = func(s *state) (*state, error) { return s.setNetwork(networkRequest(epoch), noHook) }
 			case 8:
 				start := startRequest()
 				start.Body.RackID = r
 				held := rapid.Uint64Range(0, epoch).Draw(t, "held")
-				rule = func(s *state) (*state, error) { return s.start(start, held, true) }
+				transition = func(s *state) (*state, error) { return s.start(start, held, true) }
 				if rapid.IntRange(0, 5).Draw(t, "reset") == 0 {
 					reset = true
-					rule = func(s *state) (*state, error) {
+					transition = func(s *state) (*state, error) {
 						return s.reset(wire.SledForget{RackID: r}, func() (quorum.ExchangeKey, error) { return c.keys[me], nil })
 					}
 				}
 			}
-			before := stateJSON(t, now)
-			next, err := rule(now)
-			if stateJSON(t, now) != before {
-				t.Fatal("a rule changed the state it was given")
+			before := stateJSON(t, cur)
+			next, err := transition(cur)
+			if stateJSON(t, cur) != before {
+				t.Fatal("a transition modified its receiver")
 			}
 			if err != nil {
 				if next != nil || code(err) == wire.Internal {
@@ -89,28 +89,28 @@ func TestRules_Property(t *testing.T) {
 				}
 				continue
 			}
-			if again, err := rule(next); err != nil || again != next {
-				t.Fatalf("an equal repeat: %v", err)
+			if again, err := transition(next); err != nil || again != next {
+				t.Fatalf("a repeated request is not idempotent: %v", err)
 			}
 			if back, err := decodeState([]byte(stateJSON(t, next))); err != nil || stateJSON(t, back) != stateJSON(t, next) {
-				t.Fatalf("what is kept does not come back: %v", err)
+				t.Fatalf("the state does not survive encoding: %v", err)
 			}
 			if reset {
-				if next != now {
+				if next != cur {
 					configs = map[uint64]quorum.Configuration{}
 				}
-				now = next
+				cur = next
 				continue
 			}
-			if now.rackID != "" && next.rackID != now.rackID {
-				t.Fatalf("from rack %q to %q", now.rackID, next.rackID)
+			if cur.rackID != "" && next.rackID != cur.rackID {
+				t.Fatalf("from rack %q to %q", cur.rackID, next.rackID)
 			}
-			joined := now.rackID == "" && next.rackID != "" // what it was given while it was free does not count
-			if next.highestEpoch() < now.highestEpoch() || next.lastCommitted() < now.lastCommitted() || !joined && (next.appliedGeneration < now.appliedGeneration ||
-				now.network != nil && next.network.generation < now.network.generation) {
-				t.Fatalf("something fell: %+v to %+v", now.identity(), next.identity())
+			joined := cur.rackID == "" && next.rackID != "" // joining a rack clears the network config
+			if next.highestEpoch() < cur.highestEpoch() || next.lastCommitted() < cur.lastCommitted() || !joined && (next.appliedGeneration < cur.appliedGeneration ||
+				cur.network != nil && next.network.generation < cur.network.generation) {
+				t.Fatalf("an epoch or generation decreased: %+v to %+v", cur.identity(), next.identity())
 			}
-			for e, p := range now.epochs {
+			for e, p := range cur.epochs {
 				if p.committed && (next.epochs[e] == nil || !next.epochs[e].committed) {
 					t.Fatalf("the commit of epoch %d is gone", e)
 				}
@@ -128,7 +128,7 @@ func TestRules_Property(t *testing.T) {
 				}
 				configs[config.Epoch] = config
 			}
-			now = next
+			cur = next
 		}
 	})
 }
@@ -157,13 +157,13 @@ func (c *counter) Read(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// The record keeps epochs in order, so that equal states have equal records.
-func TestRecord_IsTheSameForTheSameState(t *testing.T) {
-	now := fullState(t)
-	first := stateJSON(t, now)
+// Epochs are encoded in order, so that equal states have equal encodings.
+func TestEncodeState_IsDeterministic(t *testing.T) {
+	cur := fullState(t)
+	first := stateJSON(t, cur)
 	for range 20 {
-		if got := stateJSON(t, now.clone()); got != first {
-			t.Fatal("two records of one state")
+		if got := stateJSON(t, cur.clone()); got != first {
+			t.Fatal("one state has two encodings")
 		}
 	}
 	var epochs []uint64

@@ -57,7 +57,7 @@ func TestDistribution_GivesUpAnEpochThatWasDealtBefore(t *testing.T) {
 func TestTrial_NeverRollsBackPastTheConfirmedConfig(t *testing.T) {
 	s, now := must(t)(member(t).setNetwork(networkRequest(2), true)), wire.SledClock{Process: "p"}
 	if _, err := s.acceptNetwork(trialRequest(3, 1, wire.SledClock{Process: "p", MS: 1}), now, true); code(err) != wire.StaleGeneration {
-		t.Errorf("a trial that returns to generation 1: %v", err)
+		t.Errorf("a trial that would roll back to generation 1: %v", err)
 	}
 	s = must(t)(s.acceptNetwork(trialRequest(3, 2, wire.SledClock{Process: "p", MS: 1}), now, true))
 	if id, state := s.identity(), s.rackState(); id.ConfirmedGeneration != 2 || id.TriedGeneration != 3 || state.Network.Generation != 2 {

@@ -31,10 +31,10 @@ func open(t testing.TB, dir string) (*store, *state) {
 
 // fullState returns a state with a committed epoch, a coordination, an agent and a network config.
 func fullState(t testing.TB) *state {
-	now := must(t)(must(t)(member(t).start(startRequest(), 1, false)).setNetwork(networkRequest(3), true))
-	now = must(t)(now.setNetwork(networkRequest(4), false))
-	now = must(t)(now.reconfigure(reconfigureRequest(2, ptr(uint64(1)), boards(3)...)))
-	return must(t)(now.deal(newZeros(), quorum.Secrets{1: newSecret(t)}))
+	cur := must(t)(must(t)(member(t).start(startRequest(), 1, false)).setNetwork(networkRequest(3), true))
+	cur = must(t)(cur.setNetwork(networkRequest(4), false))
+	cur = must(t)(cur.reconfigure(reconfigureRequest(2, ptr(uint64(1)), boards(3)...)))
+	return must(t)(cur.deal(newZeros(), quorum.Secrets{1: newSecret(t)}))
 }
 
 func newSecret(t testing.TB) quorum.RackSecret {
@@ -42,14 +42,14 @@ func newSecret(t testing.TB) quorum.RackSecret {
 	return d.Secret
 }
 
-func TestStore_IsForItsOwnerAndStays(t *testing.T) {
+func TestStore_IsPrivateAndPersistent(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "b")
 	st, s := open(t, dir)
 	if s.baseboard != board(2) || s.key.Public() == "" || s.rackID != "" {
 		t.Errorf("fresh: %+v", s.identity())
 	}
-	now := fullState(t)
-	if err := st.save(now); err != nil {
+	cur := fullState(t)
+	if err := st.save(cur); err != nil {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]fs.FileMode{"": 0o700 | fs.ModeDir, stateFile: 0o600, "lock": 0o600} {
@@ -62,7 +62,7 @@ func TestStore_IsForItsOwnerAndStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, again := open(t, dir)
-	assertSameState(t, again, now)
+	assertSameState(t, again, cur)
 }
 
 // assertSameState fails the test unless both states have the same encoding.
@@ -81,7 +81,7 @@ func assertSameState(t testing.TB, got, want *state) {
 	}
 }
 
-func TestStore_TakesADirectoryThatIsThere(t *testing.T) {
+func TestStore_RestrictsAnExistingDirectory(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -92,11 +92,11 @@ func TestStore_TakesADirectoryThatIsThere(t *testing.T) {
 	}
 }
 
-func TestStore_IsOneProcess(t *testing.T) {
+func TestStore_IsLockedByOneProcess(t *testing.T) {
 	dir := t.TempDir()
 	st, _ := open(t, dir)
 	if _, _, err := openStore(dir, board(2), rand.Reader); err == nil {
-		t.Fatal("a second process may use it")
+		t.Fatal("a second process can open the store")
 	}
 	if err := st.close(); err != nil {
 		t.Fatal(err)
@@ -104,21 +104,21 @@ func TestStore_IsOneProcess(t *testing.T) {
 	open(t, dir)
 }
 
-func TestStore_IsOneSled(t *testing.T) {
+func TestStore_BelongsToOneSled(t *testing.T) {
 	dir := t.TempDir()
 	st, _ := open(t, dir)
 	st.close()
 	if _, _, err := openStore(dir, board(3), rand.Reader); err == nil {
-		t.Error("another sled may use it")
+		t.Error("another sled can open the store")
 	}
 }
 
 // A crash in the middle of writing leaves a torn file beside the good one.
-func TestStore_ATornFileMeansNothing(t *testing.T) {
+func TestStore_DiscardsATornTemporaryFile(t *testing.T) {
 	dir := t.TempDir()
 	st, _ := open(t, dir)
-	now := fullState(t)
-	if err := st.save(now); err != nil {
+	cur := fullState(t)
+	if err := st.save(cur); err != nil {
 		t.Fatal(err)
 	}
 	st.close()
@@ -132,18 +132,18 @@ func TestStore_ATornFileMeansNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		st, again := open(t, dir)
-		assertSameState(t, again, now)
+		assertSameState(t, again, cur)
 		if _, err := os.Stat(torn); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("it is left there: %v", err)
+			t.Errorf("the torn file remains: %v", err)
 		}
 		st.close()
 	}
 }
 
-// What cannot be read is never taken for less than it was, and stays as it is.
+// An unreadable state file is never loaded in part, and is left unchanged.
 func TestStore_UnreadableIsAnError(t *testing.T) {
-	now := fullState(t)
-	good, err := encodeState(now)
+	cur := fullState(t)
+	good, err := encodeState(cur)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,15 +162,15 @@ func TestStore_UnreadableIsAnError(t *testing.T) {
 		"an empty object":          "{}",
 		"zeros":                    strings.Repeat("\x00", len(text)),
 		"half":                     text[:len(text)/2],
-		"all but the end":          text[:len(text)-1],
-		"something behind":         text + "{}",
+		"no last byte":             text[:len(text)-1],
+		"trailing data":            text + "{}",
 		"a newer version":          replace(`"version":1`, `"version":2`),
-		"an unknown member":        replace(`"version":1`, `"version":1,"more":true`),
-		"a member twice":           replace(`"version":1`, `"version":1,"version":1`),
+		"an unknown field":         replace(`"version":1`, `"version":1,"more":true`),
+		"a duplicate field":        replace(`"version":1`, `"version":1,"version":1`),
 		"another type":             replace(`"committed":true`, `"committed":"yes"`),
 		"no key":                   replace(`"exchange_seed":"SX`, `"exchange_seed":"S`),
 		"a broken share":           replace(share, strings.Repeat("A", 87)+"="),
-		"another share":            replace(share, shareOf(t, now, board(1))),
+		"another share":            replace(share, shareOf(t, cur, board(1))),
 		"another rack":             replace(`"rack_id":"`+rack+`","epochs"`, `"rack_id":"other","epochs"`),
 		"no rack":                  replace(`"rack_id":"`+rack+`","epochs"`, `"epochs"`),
 		"no sled":                  replace(`"serial_number":"2FAKE002"},"exchange_seed"`, `"serial_number":""},"exchange_seed"`),
@@ -186,13 +186,13 @@ func TestStore_UnreadableIsAnError(t *testing.T) {
 			}
 			_, _, err := openStore(dir, board(2), rand.Reader)
 			if err == nil {
-				t.Fatal("it was read")
+				t.Fatal("the file was loaded")
 			}
-			assertNoSecrets(t, err.Error(), now)
+			assertNoSecrets(t, err.Error(), cur)
 			if left, _ := os.ReadFile(path); string(left) != bad {
-				t.Error("it was changed")
+				t.Error("the file was changed")
 			}
-			// The directory can be used once it is mended.
+			// The directory can be used once the file is repaired.
 			if err := os.WriteFile(path, good, 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -213,18 +213,17 @@ func shareOf(t *testing.T, s *state, b wire.Baseboard) string {
 	return after[:88]
 }
 
-func TestStore_ADirectoryInItsPlaceIsAnError(t *testing.T) {
+func TestStore_DirectoryAtTheStateFilesPathIsAnError(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, stateFile), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := openStore(dir, board(2), rand.Reader); err == nil {
-		t.Error("it was taken for a fresh start")
+		t.Error("the directory was treated as a missing state file")
 	}
 }
 
-// A change that is not on disk has not happened.
-func TestChange_FailsWithTheDisk(t *testing.T) {
+func TestUpdate_HasNoEffectIfTheSaveFails(t *testing.T) {
 	s := newSled(t, t.TempDir(), board(2), &logBuffer{})
 	torn := filepath.Join(s.Dir, stateFile+tempSuffix)
 	if err := os.Mkdir(torn, 0o700); err != nil {
@@ -232,17 +231,17 @@ func TestChange_FailsWithTheDisk(t *testing.T) {
 	}
 	c := newKeyring(t, 3)
 	c.keys[board(2)] = s.state.Load().key
-	ask := c.prepare(c.deal(1, 3, nil), board(2))
-	if err := s.applyPrepare(t.Context(), ask); code(err) != wire.Internal {
+	request := c.prepare(c.deal(1, 3, nil), board(2))
+	if err := s.applyPrepare(t.Context(), request); code(err) != wire.Internal {
 		t.Fatalf("%v", err)
 	}
 	if s.state.Load().rackID != "" {
-		t.Error("it is shown")
+		t.Error("the unsaved state is visible")
 	}
 	if err := os.Remove(torn); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.applyPrepare(t.Context(), ask); err != nil {
+	if err := s.applyPrepare(t.Context(), request); err != nil {
 		t.Error(err)
 	}
 }
@@ -259,15 +258,15 @@ func TestMain(m *testing.M) {
 }
 
 func writeForever(dir string) error {
-	st, now, err := openStore(dir, board(2), rand.Reader)
+	st, cur, err := openStore(dir, board(2), rand.Reader)
 	if err != nil {
 		return err
 	}
-	for g := now.appliedGeneration + 1; ; g++ {
-		if now, err = now.setNetwork(networkRequest(g), true); err != nil {
+	for g := cur.appliedGeneration + 1; ; g++ {
+		if cur, err = cur.setNetwork(networkRequest(g), true); err != nil {
 			return err
 		}
-		if err := st.save(now); err != nil {
+		if err := st.save(cur); err != nil {
 			return err
 		}
 		fmt.Println(g)
@@ -276,7 +275,7 @@ func writeForever(dir string) error {
 
 func TestStore_SurvivesKill(t *testing.T) {
 	dir := t.TempDir()
-	said := uint64(0)
+	acked := uint64(0)
 	for round := range 6 {
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), writerDir+"="+dir)
@@ -289,17 +288,17 @@ func TestStore_SurvivesKill(t *testing.T) {
 		}
 		lines := bufio.NewScanner(out)
 		for n := 0; lines.Scan(); n++ {
-			if said, err = strconv.ParseUint(lines.Text(), 10, 64); err != nil {
+			if acked, err = strconv.ParseUint(lines.Text(), 10, 64); err != nil {
 				t.Fatal(err)
 			}
 			if n == 10+7*round {
-				cmd.Process.Kill() //nolint:errcheck // it is gone then
+				cmd.Process.Kill() //nolint:errcheck // it fails only if the process has exited
 			}
 		}
 		cmd.Wait() //nolint:errcheck // it was killed
-		st, now := open(t, dir)
-		if now.appliedGeneration < said {
-			t.Fatalf("generation %d was said to be stored, %d is", said, now.appliedGeneration)
+		st, cur := open(t, dir)
+		if cur.appliedGeneration < acked {
+			t.Fatalf("generation %d was acknowledged, but the store has %d", acked, cur.appliedGeneration)
 		}
 		st.close()
 	}

@@ -21,7 +21,9 @@ func trialRequest(generation, back uint64, until wire.SledClock) wire.SledNetwor
 	return r
 }
 
-// What the control plane has ever sent comes in any order and any number of times, while time passes and the sled restarts.
+// The control plane's requests arrive in any order and any number of times, while time passes and
+// the sled restarts. No trial outlives its deadline, and no acknowledged confirmation is rolled
+// back.
 func TestTrial_Property(t *testing.T) {
 	begin := must(t)(member(t).setNetwork(networkRequest(1), true))
 	rapid.Check(t, func(rt *rapid.T) {
@@ -57,10 +59,10 @@ func TestTrial_Property(t *testing.T) {
 				s = s.rollBack(s.network.generation, "time", true)
 			}
 			if end, on := ends[s.appliedGeneration]; on && (end.Process != now.Process || end.MS <= now.MS) {
-				rt.Fatalf("generation %d is in force after its time", s.appliedGeneration)
+				rt.Fatalf("generation %d is in effect after its deadline", s.appliedGeneration)
 			}
 			if s.appliedGeneration < acked {
-				rt.Fatalf("the confirmation of %d was acked, and %d is in force", acked, s.appliedGeneration)
+				rt.Fatalf("the confirmation of %d was acked, and %d is in effect", acked, s.appliedGeneration)
 			}
 		}
 	})
@@ -150,9 +152,9 @@ func TestTrial_RollsBackThoughItsCommandHangs(t *testing.T) {
 	answer := make(chan error, 1)
 	go func() { answer <- f.request(board(1), wire.SledNetwork, request, nil) }()
 	f.applied("12")
-	if err := f.sled.update(func(now *state) (*state, error) {
-		next := now.clone()
-		next.trial = &trial{fallback: now.trial.fallback}
+	if err := f.sled.update(func(cur *state) (*state, error) {
+		next := cur.clone()
+		next.trial = &trial{fallback: cur.trial.fallback}
 		return next, nil
 	}); err != nil {
 		t.Fatal(err)
@@ -164,8 +166,9 @@ func TestTrial_RollsBackThoughItsCommandHangs(t *testing.T) {
 	f.applied("121")
 }
 
-// While a command is slow to end, the one that goes back waits for its turn. However often a reset is repeated, it does not come between.
-func TestTrial_GoesBackBeforeARepeatedReset(t *testing.T) {
+// The rollback is queued behind a slow command. A reset does not overtake it, however often it is
+// repeated.
+func TestTrial_RollsBackBeforeARepeatedReset(t *testing.T) {
 	t.Parallel()
 	s, out := newSled(t, t.TempDir(), board(1), &logBuffer{}), t.TempDir()
 	s.OnNetwork = inDir(out, "printf $MUSTER_GENERATION >> did")
@@ -185,6 +188,6 @@ func TestTrial_GoesBackBeforeARepeatedReset(t *testing.T) {
 	s.hooks.execMu.Unlock()
 	s.hooks.work.Wait()
 	if err := reset(waitTimeout); err != nil || read(t, out, "did") != "1" || s.state.Load().rackID != "" {
-		t.Errorf("the last reset: %v; written: %q; rack: %q", err, read(t, out, "did"), s.state.Load().rackID)
+		t.Errorf("the last reset: %v; applied: %q; rack: %q", err, read(t, out, "did"), s.state.Load().rackID)
 	}
 }

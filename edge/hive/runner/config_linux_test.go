@@ -13,34 +13,34 @@ import (
 	"muster/wire"
 )
 
-func TestBring_PassesScalarsAsTyped(t *testing.T) {
+func TestApply_PassesScalarsAsTyped(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	r.apply(wire.Up, `{"command":["sh","-c","echo $0 $V $ON",900],"env":{"V":1.10,"ON":true}}`)
 	if got := r.waitForExit(); got != "exit status 0: 900 1.10 true" {
 		t.Error(got)
 	}
 }
 
-func TestBring_DropsTheVariablesOfTheHivesUnit(t *testing.T) {
+func TestApply_DropsTheVariablesOfTheHivesUnit(t *testing.T) {
 	for _, name := range []string{"CREDENTIALS_DIRECTORY", "NOTIFY_SOCKET", "STATE_DIRECTORY"} {
 		t.Setenv(name, "/hive")
 	}
-	r := newRig(t)
+	r := newFixture(t)
 	r.apply(wire.Up, script("echo $CREDENTIALS_DIRECTORY$NOTIFY_SOCKET$STATE_DIRECTORY", `"env":{"STATE_DIRECTORY":"/own"}`))
 	if got := r.waitForExit(); got != "exit status 0: /own" {
 		t.Error(got)
 	}
 }
 
-func TestBring_KeepsTheProcessWhenKeysAreReordered(t *testing.T) {
+func TestApply_KeepsTheProcessWhenKeysAreReordered(t *testing.T) {
 	t.Parallel()
 	const (
 		unsorted  = `{"env":{"B":"2","C":"3","A":"1"},"command":["sleep","600"]}`
 		reordered = `{"command":["sleep","600"],"env":{"C":"3","B":"2","A":"1"}}`
-		olderHash = "a19a6d57a98c3b1d556d88cf" // what an older hive notes for unsorted
+		olderHash = "a19a6d57a98c3b1d556d88cf" // what an older hive saves for unsorted
 	)
-	r := newRig(t)
+	r := newFixture(t)
 	first := r.apply(wire.Up, unsorted)
 	if r.apply(wire.Up, reordered) != first || !SameProcess(unsorted, reordered) {
 		t.Fatal("reordering keys restarted the agent")
@@ -64,7 +64,7 @@ func TestBring_KeepsTheProcessWhenKeysAreReordered(t *testing.T) {
 
 func TestCheck_TimeoutAndStrict(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) { <-q.Context().Done() }))
 	defer server.Close()
 	for _, check := range []string{
@@ -86,7 +86,7 @@ func TestCheck_TimeoutAndStrict(t *testing.T) {
 
 func TestAddress_ReachesAgentsAndChecks(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	listener, err := net.Listen("tcp", "127.0.0.2:0")
 	r.must(err)
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}}
@@ -109,7 +109,7 @@ func TestAddress_ReachesAgentsAndChecks(t *testing.T) {
 
 func TestAgents_AreFreedWhenDestroyedOrForgotten(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	r.apply(wire.Up, script(sleeps))
 	r.must(r.tryApply(wire.Destroyed, script(sleeps)))
 	if r.Running("a") || r.HasCommand("a") || r.TakeExit("a") != nil || r.checkHealth(wire.Destroyed) != "passed" || len(r.all()) != 0 {
@@ -125,7 +125,7 @@ func TestAgents_AreFreedWhenDestroyedOrForgotten(t *testing.T) {
 
 func TestCheck_ErrorNamesTheURLWithoutCredentials(t *testing.T) {
 	t.Parallel()
-	r, server := newRig(t), httptest.NewServer(http.NotFoundHandler())
+	r, server := newFixture(t), httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	port := server.Listener.Addr().(*net.TCPAddr).Port
 	r.apply(wire.Up, script(sleeps, fmt.Sprintf(`"check":{"http":"http://me:hunter2@:%d/healthz?key=hunter2"}`, port)))
@@ -141,7 +141,7 @@ func TestAddress_ChangeRestartsOnlyAgentsThatUseIt(t *testing.T) {
 		script(sleeps, service): true, script("echo $MUSTER_ADDRESS; " + sleeps): true,
 		script(sleeps): false, script(sleeps, service, `"env":{"MUSTER_ADDRESS":"0.0.0.0"}`): false,
 	} {
-		r := newRig(t)
+		r := newFixture(t)
 		r.SetAddress("127.0.0.2")
 		first := r.apply(wire.Up, config)
 		r.Close()

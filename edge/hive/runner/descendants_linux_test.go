@@ -28,12 +28,12 @@ func exited(pid int) bool {
 }
 
 // untag removes the tag, as pam_limits does.
-func (r *rig) untag(p process.ID) {
+func (r *fixture) untag(p process.ID) {
 	r.must(unix.Prlimit(p.PID, unix.RLIMIT_LOCKS, &unix.Rlimit{Cur: 1000, Max: 1000}, nil))
 }
 
 // cycle takes the agent through paused, up and offline, and expects child to follow.
-func (r *rig) cycle(config string, child process.ID) {
+func (r *fixture) cycle(config string, child process.ID) {
 	r.t.Helper()
 	defer child.Signal(syscall.SIGKILL)
 	r.apply(wire.Paused, config)
@@ -60,10 +60,10 @@ func TestDescendants_FollowTheAgentOutsideItsSession(t *testing.T) {
 	} {
 		t.Run(evidence, func(t *testing.T) {
 			t.Parallel()
-			r, neighbour, config := newRig(t), newRig(t), script(line)
+			r, neighbour, config := newFixture(t), newFixture(t), script(line)
 			r.apply(wire.Up, config)
 			neighbour.apply(wire.Up, config)
-			child, stranger := r.child(), neighbour.child()
+			child, unrelated := r.child(), neighbour.child()
 			r.eventually("the descendant has finished exec", func() bool {
 				args, _ := os.ReadFile(process.File(child.PID, "cmdline"))
 				return strings.HasPrefix(string(args), "sleep") && (evidence != "mark" || markedAgent(child.PID) == "a")
@@ -71,7 +71,7 @@ func TestDescendants_FollowTheAgentOutsideItsSession(t *testing.T) {
 			if r.waitForFile("ready"); evidence != "tag" {
 				r.untag(child)
 			}
-			if r.cycle(config, child); stranger.Gone() {
+			if r.cycle(config, child); unrelated.Gone() {
 				t.Error("the daemon of another hive was stopped")
 			}
 		})
@@ -80,7 +80,7 @@ func TestDescendants_FollowTheAgentOutsideItsSession(t *testing.T) {
 
 func TestDescendants_OfADaemonizingCommandAreStopped(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	r.apply(wire.Up, script("(env -i setsid "+worker+" &); until test -e exit; do sleep 0.01; done"))
 	child := r.child()
 	r.must(os.WriteFile(r.workDir("a")+"/exit", nil, 0o600))
@@ -92,7 +92,7 @@ func TestDescendants_OfADaemonizingCommandAreStopped(t *testing.T) {
 
 func TestDescendants_LeftByAnOlderHiveAreStopped(t *testing.T) {
 	t.Parallel()
-	r, daemon := newRig(t), exec.Command("sleep", "600")
+	r, daemon := newFixture(t), exec.Command("sleep", "600")
 	daemon.Env, daemon.SysProcAttr = []string{"MUSTER_MARK=" + r.owner + " a hash 4194305 1"}, process.NewSession(false)
 	r.must(daemon.Start())
 	defer func() { _, _ = daemon.Process.Kill(), daemon.Wait() }()
@@ -122,7 +122,7 @@ func TestCgroup_HoldsADescendantWithoutOtherEvidence(t *testing.T) {
 	if unix.Setxattr(dir, "user.delegate", []byte("1"), 0) == nil && !parent.Delegated() {
 		t.Error("systemd's delegation is not recognized")
 	}
-	r, config := newRig(t), script("(env -i setsid "+worker+" &); echo >ready; "+sleeps)
+	r, config := newFixture(t), script("(env -i setsid "+worker+" &); echo >ready; "+sleeps)
 	r.cgroup = parent
 	if r.tryApply(wire.Up, `{"command":["./missing"]}`) == nil {
 		t.Error("a missing program started")
@@ -156,10 +156,10 @@ func fakeProc(t *testing.T) (hide func(bool)) {
 	return hide
 }
 
-func TestHidden_AgentIsNeitherLostNorDoubled(t *testing.T) {
+func TestHidden_AgentIsNeitherLostNorStartedTwice(t *testing.T) {
 	hide := fakeProc(t)
 	for _, adopted := range []bool{false, true} {
-		r, config := newRig(t), script("(trap '' TERM; exec "+worker+") & wait", quickKill)
+		r, config := newFixture(t), script("(trap '' TERM; exec "+worker+") & wait", quickKill)
 		first, child := r.apply(wire.Up, config), r.child()
 		if hide(true); adopted {
 			r.Close()
@@ -178,7 +178,7 @@ func TestHidden_AgentIsNeitherLostNorDoubled(t *testing.T) {
 
 func TestHidden_UnidentifiedProcessIsLeftAlone(t *testing.T) {
 	hide := fakeProc(t)
-	r := newRig(t)
+	r := newFixture(t)
 	r.cgroup = ""
 	first := r.apply(wire.Up, script(sleeps))
 	r.untag(first)

@@ -12,7 +12,7 @@ import (
 )
 
 // stage puts the text files of a config into the agent's cache.
-func (r *rig) stage(config string) program {
+func (r *fixture) stage(config string) program {
 	r.t.Helper()
 	p, err := parse(config)
 	r.must(err)
@@ -23,7 +23,7 @@ func (r *rig) stage(config string) program {
 // Each prediction is compared with a real start. The test is not parallel, because a concurrent fork
 // could hold a new program open for writing.
 func TestFindProgram_PredictsTheStart(t *testing.T) {
-	r, dir := newRig(t), t.TempDir()
+	r, dir := newFixture(t), t.TempDir()
 	binary, err := os.ReadFile("/bin/sh")
 	r.must(err)
 	for name, text := range map[string]string{
@@ -81,10 +81,10 @@ func TestFindProgram_PredictsTheStart(t *testing.T) {
 	}
 }
 
-func TestEnd_QuotesTheStartOfAFailedStart(t *testing.T) {
+func TestExit_QuotesTheFirstLinesOfAFailedStart(t *testing.T) {
 	t.Parallel()
 	const node = `printf 'loader:1148\n  throw err;\n  ^\n\nError: Cannot find module x\nRequire stack:\n- app.js\n    at load\n\nNode.js v20\n'; `
-	r := newRig(t)
+	r := newFixture(t)
 	for text, want := range map[string]string{
 		node + "exit 1":                "exit status 1: Node.js v20; its output began: loader:1148 | Error: Cannot find module x | Require stack:",
 		node + "exit 0":                "exit status 0: Node.js v20",

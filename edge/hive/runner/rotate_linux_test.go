@@ -12,14 +12,14 @@ import (
 
 func TestOutput_ReturnsAfterTheLogIsRemoved(t *testing.T) {
 	t.Parallel()
-	for name, remove := range map[string]func(r *rig, log string){
-		"deleted":            func(r *rig, log string) { r.must(os.Remove(log)) },
-		"renamed":            func(r *rig, log string) { r.must(os.Rename(log, log+".old")) },
-		"while no hive runs": func(r *rig, log string) { r.Close(); r.must(os.Remove(log)); r.open(r.Dir) },
+	for name, remove := range map[string]func(r *fixture, log string){
+		"deleted":            func(r *fixture, log string) { r.must(os.Remove(log)) },
+		"renamed":            func(r *fixture, log string) { r.must(os.Rename(log, log+".old")) },
+		"while no hive runs": func(r *fixture, log string) { r.Close(); r.must(os.Remove(log)); r.open(r.Dir) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newRig(t)
+			r := newFixture(t)
 			first := r.apply(wire.Up, script(sleeps))
 			log := r.agent("a").output.file
 			stdout, err := os.OpenFile(process.File(first.PID, "fd/1"), os.O_RDWR|os.O_APPEND, 0)
@@ -41,7 +41,7 @@ func TestOutput_ReturnsAfterTheLogIsRemoved(t *testing.T) {
 
 func TestOutput_KeepsLinesWrittenWithoutAppend(t *testing.T) {
 	t.Parallel()
-	r, o := &rig{t: t}, &output{file: t.TempDir() + "/a.log"}
+	r, o := &fixture{t: t}, &output{file: t.TempDir() + "/a.log"}
 	appending, _, err := o.open()
 	r.must(err)
 	defer appending.Close()

@@ -25,14 +25,14 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// rig is a test fixture: a runner with one agent, named "a".
-type rig struct {
+// fixture is a runner with one agent, named "a".
+type fixture struct {
 	*Runner
 	t *testing.T
 }
 
-func newRig(t *testing.T) *rig {
-	r := &rig{t: t}
+func newFixture(t *testing.T) *fixture {
+	r := &fixture{t: t}
 	r.open(t.TempDir())
 	t.Cleanup(func() {
 		r.Demo = true // makes Close stop the agent
@@ -41,14 +41,14 @@ func newRig(t *testing.T) *rig {
 	return r
 }
 
-func (r *rig) must(err error) {
+func (r *fixture) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *rig) open(dir string) (found []Adopted) {
+func (r *fixture) open(dir string) (found []Adopted) {
 	var err error
 	r.Runner, found, err = Open(Options{Hive: "h1", Dir: dir, Configs: true, Log: slog.New(slog.DiscardHandler)})
 	r.must(err)
@@ -56,12 +56,12 @@ func (r *rig) open(dir string) (found []Adopted) {
 }
 
 // tryApply applies a state and config to the agent and returns the error.
-func (r *rig) tryApply(state wire.State, config string) error {
+func (r *fixture) tryApply(state wire.State, config string) error {
 	return r.Apply(r.t.Context(), Request{Agent: "a", State: state, Config: config, Revision: 7})
 }
 
 // apply applies a state and config, and returns the agent's main process, or zero if it has none.
-func (r *rig) apply(state wire.State, config string) process.ID {
+func (r *fixture) apply(state wire.State, config string) process.ID {
 	r.t.Helper()
 	r.must(r.tryApply(state, config))
 	if s := r.agent("a").current.Load(); s != nil {
@@ -71,7 +71,7 @@ func (r *rig) apply(state wire.State, config string) process.ID {
 }
 
 // eventually fails the test unless cond becomes true within 30 seconds.
-func (r *rig) eventually(description string, cond func() bool) {
+func (r *fixture) eventually(description string, cond func() bool) {
 	r.t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -82,7 +82,7 @@ func (r *rig) eventually(description string, cond func() bool) {
 
 // waitForFile waits for a complete line in a file in the agent's directory, and returns the
 // contents.
-func (r *rig) waitForFile(file string) string {
+func (r *fixture) waitForFile(file string) string {
 	r.t.Helper()
 	var text []byte
 	r.eventually("the agent writes "+file, func() bool {
@@ -93,7 +93,7 @@ func (r *rig) waitForFile(file string) string {
 }
 
 // child returns the process whose pid the agent writes to the file "child".
-func (r *rig) child() process.ID {
+func (r *fixture) child() process.ID {
 	pid, _ := strconv.Atoi(r.waitForFile("child"))
 	s, err := process.ReadStat(pid)
 	r.must(err)
@@ -101,7 +101,7 @@ func (r *rig) child() process.ID {
 }
 
 // waitForExit waits for the agent to exit and returns the reason.
-func (r *rig) waitForExit() string {
+func (r *fixture) waitForExit() string {
 	r.t.Helper()
 	var end *Exit
 	r.eventually("the exit is reported", func() bool { end = r.TakeExit("a"); return end != nil })
@@ -109,7 +109,7 @@ func (r *rig) waitForExit() string {
 }
 
 // checkHealth runs a health check and returns "passed", "failed" or "inconclusive".
-func (r *rig) checkHealth(state wire.State) string {
+func (r *fixture) checkHealth(state wire.State) string {
 	err := r.Check(r.t.Context(), "a", state)
 	if _, failed := errors.AsType[hook.CheckFailure](err); failed {
 		return "failed"
@@ -134,27 +134,27 @@ const (
 	family = `timeout 600 sh -c 'echo $$ >child; exec sleep 600' & wait`
 )
 
-func TestBring_TakesTheWholeSessionThroughItsStates(t *testing.T) {
+func TestApply_AffectsTheWholeSession(t *testing.T) {
 	t.Parallel()
-	r, config := newRig(t), script(`trap 'echo >told; exit' TERM; `+family)
+	r, config := newFixture(t), script(`trap 'echo >signalled; exit' TERM; `+family)
 	if r.apply(wire.Paused, config).PID != 0 || r.checkHealth(wire.Paused) != "passed" {
-		t.Fatal("paused starts something, or is not reached")
+		t.Fatal("pausing a stopped agent starts a process, or fails the check")
 	}
 	first, child := r.apply(wire.Up, config), r.child()
 	r.apply(wire.Paused, config)
-	r.eventually("all is frozen", func() bool { return frozen(first)() && frozen(child)() && r.checkHealth(wire.Paused) == "passed" })
+	r.eventually("all processes are frozen", func() bool { return frozen(first)() && frozen(child)() && r.checkHealth(wire.Paused) == "passed" })
 	r.must(syscall.Kill(child.PID, syscall.SIGCONT))
 	if r.checkHealth(wire.Paused) != "failed" || r.checkHealth(wire.Up) != "failed" {
-		t.Error("half frozen passes for a state")
+		t.Error("a partly frozen agent passes a check")
 	}
 	r.must(r.Apply(t.Context(), Request{Agent: "a", State: wire.Up, Config: config, Unwell: true}))
 	if first.Gone() || r.checkHealth(wire.Up) != "passed" {
-		t.Error("it was not woken as it was")
+		t.Error("the frozen process was not resumed")
 	}
 	r.apply(wire.Paused, config)
 	r.apply(wire.Offline, config)
-	if r.waitForFile("told"); !first.Gone() || !child.Gone() || r.TakeExit("a") != nil {
-		t.Error("offline leaves something, or counts as an end")
+	if r.waitForFile("signalled"); !first.Gone() || !child.Gone() || r.TakeExit("a") != nil {
+		t.Error("offline leaves a process, or counts as an unexpected exit")
 	}
 	named := t.TempDir()
 	r.apply(wire.Destroyed, script(sleeps, `"dir":"`+named+`"`))
@@ -165,45 +165,45 @@ func TestBring_TakesTheWholeSessionThroughItsStates(t *testing.T) {
 	r.must(err)
 }
 
-func TestBring_ReplacesTheProcessOnlyWhereItMust(t *testing.T) {
+func TestApply_RestartsOnlyIfTheConfigRequiresIt(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	first := r.apply(wire.Up, script(sleeps))
 	if r.apply(wire.Up, script(sleeps, `"check":{"command":["true"]}`, `"service":{}`)) != first {
-		t.Error("check and service restart it")
+		t.Error("a change of check or service restarts the process")
 	}
 	if r.tryApply(wire.Up, `{"command":"sleep"}`) == nil || first.Gone() {
-		t.Error("a config that cannot be read is carried out")
+		t.Error("an invalid config is applied")
 	}
 	second := r.apply(wire.Up, script(sleeps, `"version":2`))
 	if !first.Gone() || second.Gone() {
-		t.Error("another config does not restart it")
+		t.Error("a new config does not restart the process")
 	}
 	if r.apply(wire.Up, `{"version":2}`); !second.Gone() || r.HasCommand("a") || r.Running("a") {
-		t.Error("something runs without a command")
+		t.Error("a process runs although the config has no command")
 	}
 }
 
-func TestBring_GivesFolderAndEnvironment(t *testing.T) {
+func TestApply_SetsDirectoryAndEnvironment(t *testing.T) {
 	t.Setenv("NATS_PASSWORD", "secret")
 	t.Setenv("KEPT", "kept")
-	r, dir := newRig(t), t.TempDir()
+	r, dir := newFixture(t), t.TempDir()
 	r.must(os.Symlink("/bin/sh", dir+"/mine"))
 	r.apply(wire.Up, `{"command":["./mine","-c","echo \"$(pwd) $KEPT $NATS_PASSWORD$A $MUSTER_AGENT\"; exit 3"],"env":{"A":"$b"},"dir":"`+dir+`"}`)
 	if got, want := r.waitForExit(), "exit status 3: "+dir+" kept $b a"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	if r.apply(wire.Up, script("exit 0")); r.waitForExit() != "exit status 0" {
-		t.Error("it is given the line of the run before")
+		t.Error("the exit quotes the previous run's output")
 	}
 	if r.apply(wire.Up, script(sleeps, `"check":{"command":["sh","-c","test \"$NATS_PASSWORD$KEPT\" = 'kept'"]}`)); r.checkHealth(wire.Up) != "passed" {
-		t.Error("its check has another environment")
+		t.Error("the check's environment differs from the agent's")
 	}
 }
 
-func TestBring_SaysWhatCannotBeRun(t *testing.T) {
+func TestApply_RejectsConfigsThatCannotRun(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	for config, want := range map[string]string{
 		`{"command":["./nothing"]}`: "no such file", `{"command":["no-such-program"]}`: "not found", `{"command":[]}`: "config.command",
 		script(sleeps, `"dir":"/no/where"`): "/no/where", script(sleeps, `"dir":"here"`): "absolute", script(sleeps, `"env":{"A":[]}`): "config.env",
@@ -214,59 +214,59 @@ func TestBring_SaysWhatCannotBeRun(t *testing.T) {
 		}
 	}
 	if err := r.Apply(t.Context(), Request{Agent: "..", State: wire.Destroyed}); !errors.Is(err, errInvalidName) {
-		t.Errorf("a name that leads out of its folder: %v", err)
+		t.Errorf("a name that escapes the store: %v", err)
 	}
 }
 
-func TestEnd_IsToldAndWhatIsLeftIsStopped(t *testing.T) {
+func TestExit_IsReportedAndDescendantsAreStopped(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	first, child := r.apply(wire.Up, script(`printf 'one\n\033two\377\n\n'; env -u `+process.AgentMarkVar+` `+family)), r.child()
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
 	if name, why := <-r.Exits(), r.waitForExit(); name != "a" || why != "signal: killed (SIGKILL): two" {
 		t.Errorf("%s: %q", name, why)
 	}
-	r.eventually("what is left ends, though it has no mark", child.Gone)
+	r.eventually("the child is stopped, although it has no mark", child.Gone)
 }
 
-func TestOpen_FindsAgentsAgain(t *testing.T) {
+func TestOpen_AdoptsAgents(t *testing.T) {
 	t.Parallel()
-	r, config := newRig(t), script("echo hello; "+family)
+	r, config := newFixture(t), script("echo hello; "+family)
 	first, child := r.apply(wire.Up, config), r.child()
-	for name, harm := range map[string]func(string) error{
-		"whole": func(string) error { return nil }, "lost": os.Remove,
+	for name, damage := range map[string]func(string) error{
+		"intact": func(string) error { return nil }, "lost": os.Remove,
 		"damaged": func(file string) error { return os.WriteFile(file, []byte(`{"rev`), 0o600) },
 	} {
 		r.Close()
-		r.must(harm(r.stateFile("a")))
+		r.must(damage(r.stateFile("a")))
 		if found := r.open(r.Dir); len(found) != 1 || found[0].Began.IsZero() || r.apply(wire.Up, config) != first {
-			t.Fatalf("its note is %s: found %+v, or started anew", name, found)
+			t.Fatalf("the state file is %s: adopted %+v, or the agent was restarted", name, found)
 		}
 	}
 	r.Close()
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
 	process.Reap(first.PID)
 	if found := r.open(r.Dir); found[0] != (Adopted{Agent: "a", Revision: 7}) || r.waitForExit() != "ended: hello" {
-		t.Errorf("it ended meanwhile: %+v", found)
+		t.Errorf("after an exit while no hive ran: %+v", found)
 	}
-	r.eventually("what is left is found by its mark", child.Gone)
+	r.eventually("the child is found by its mark and stopped", child.Gone)
 
 	first = r.apply(wire.Up, script(sleeps))
 	r.Close()
 	r.open(r.Dir)
 	r.must(syscall.Kill(first.PID, syscall.SIGKILL))
-	if why := r.waitForExit(); why != "ended" { // and nobody has buried it
+	if why := r.waitForExit(); why != "ended" { // the process has not been reaped
 		t.Errorf("a zombie: %q", why)
 	}
 }
 
-func TestOpen_NeverTouchesAStranger(t *testing.T) {
+func TestOpen_NeverSignalsAnUnrelatedProcess(t *testing.T) {
 	t.Parallel()
-	r, stranger := newRig(t), exec.Command("sleep", "600")
-	stranger.SysProcAttr = process.NewSession(false)
-	r.must(stranger.Start())
-	defer func() { _, _ = stranger.Process.Kill(), stranger.Wait() }()
-	s, err := process.ReadStat(stranger.Process.Pid)
+	r, unrelated := newFixture(t), exec.Command("sleep", "600")
+	unrelated.SysProcAttr = process.NewSession(false)
+	r.must(unrelated.Start())
+	defer func() { _, _ = unrelated.Process.Kill(), unrelated.Wait() }()
+	s, err := process.ReadStat(unrelated.Process.Pid)
 	r.must(err)
 	for _, n := range []savedState{{BootID: r.bootID, Leader: process.ID{PID: s.PID, Started: s.Started - 1}}, {BootID: "before", Leader: s.ID}} {
 		r.Close()
@@ -275,36 +275,36 @@ func TestOpen_NeverTouchesAStranger(t *testing.T) {
 		r.apply(wire.Paused, script(sleeps))
 		r.apply(wire.Destroyed, script(sleeps))
 		if !found[0].Began.IsZero() || s.Gone() || frozen(s.ID)() {
-			t.Fatalf("%+v is taken for the stranger", n)
+			t.Fatalf("the state file %+v matches an unrelated process", n)
 		}
 	}
 }
 
-func TestStop_GoesOnUnderTheNextProcess(t *testing.T) {
+func TestStop_ResumesAfterTheHiveRestarts(t *testing.T) {
 	t.Parallel()
-	r, config := newRig(t), script(`trap 'echo term >>told' TERM; echo >ready; while :; do sleep 0.05; done`, `"stop":{"timeout":"2s"}`)
+	r, config := newFixture(t), script(`trap 'echo term >>signalled' TERM; echo >ready; while :; do sleep 0.05; done`, `"stop":{"timeout":"2s"}`)
 	first := r.apply(wire.Up, config)
 	r.waitForFile("ready")
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if r.Apply(ended, Request{Agent: "a", State: wire.Offline}) == nil {
-		t.Fatal("a stop that broke off counts as done")
+		t.Fatal("an interrupted stop counts as done")
 	}
-	r.waitForFile("told")
+	r.waitForFile("signalled")
 	r.Close()
 	found := r.open(r.Dir)
-	if second := r.apply(wire.Up, config); !found[0].Stopping || !first.Gone() || second.Gone() || r.waitForFile("told") != "term" {
-		t.Errorf("found %+v, told %q, first is gone: %t", found, r.waitForFile("told"), first.Gone())
+	if second := r.apply(wire.Up, config); !found[0].Stopping || !first.Gone() || second.Gone() || r.waitForFile("signalled") != "term" {
+		t.Errorf("adopted %+v, signals %q, first process is gone: %t", found, r.waitForFile("signalled"), first.Gone())
 	}
 }
 
-func TestFullDisk_HindersNoStopAndStartsNothingUnnoted(t *testing.T) {
+func TestFullDisk_AllowsAStopButNoUnrecordedStart(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	first := r.apply(wire.Up, script(sleeps))
 	r.must(errors.Join(os.Remove(r.stateFile("a")), os.Symlink("/dev/full", r.stateFile("a"))))
 	if r.apply(wire.Offline, ""); !first.Gone() {
-		t.Error("it is not stopped")
+		t.Error("the agent is not stopped")
 	}
 	err := r.tryApply(wire.Up, script("echo >began"))
 	if _, absent := os.Stat(r.workDir("a") + "/began"); !errors.Is(err, syscall.ENOSPC) || absent == nil || r.Running("a") {
@@ -312,22 +312,22 @@ func TestFullDisk_HindersNoStopAndStartsNothingUnnoted(t *testing.T) {
 	}
 }
 
-func TestOutput_StaysShort(t *testing.T) {
+func TestOutput_IsRotated(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	first := r.apply(wire.Up, script("yes x | head -c 20000000; echo >done; "+sleeps))
 	r.waitForFile("done")
 	o := &r.agent("a").output
-	r.eventually("the log is cut", func() bool { return o.size() <= maxLogBytes })
+	r.eventually("the log is rotated", func() bool { return o.size() <= maxLogBytes })
 	r.must(syscall.Kill(first.PID, syscall.SIGTERM))
 	if why, kept := r.waitForExit(), (&output{file: o.file + rotatedSuffix}).size(); !strings.HasSuffix(why, ": x") || kept != maxLogBytes {
 		t.Errorf("%q, %d bytes in the older part", why, kept)
 	}
 }
 
-func TestLook_AsksTheCheck(t *testing.T) {
+func TestCheck_RunsTheConfiguredCheck(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		status, err := strconv.Atoi(q.URL.Path[1:])
 		if err != nil {
@@ -338,15 +338,15 @@ func TestLook_AsksTheCheck(t *testing.T) {
 		w.WriteHeader(status)
 	}))
 	defer server.Close()
-	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0) // a port of ours where nobody listens
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0) // reserves a port without listening on it
 	r.must(errors.Join(err, syscall.Bind(socket, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})))
 	defer syscall.Close(socket)
-	deaf, err := syscall.Getsockname(socket)
+	closed, err := syscall.Getsockname(socket)
 	r.must(err)
 	at := func(path string) string { return `{"http":"` + server.URL + path + `"}` }
 	for check, want := range map[string]string{
 		at("/204"): "passed", at("/103"): "passed", strings.Replace(at("/200"), "http:", "https:", 1): "inconclusive",
-		at("/503"): "failed", at("/302"): "failed", fmt.Sprintf(`{"http":"http://127.0.0.1:%d"}`, deaf.(*syscall.SockaddrInet4).Port): "failed",
+		at("/503"): "failed", at("/302"): "failed", fmt.Sprintf(`{"http":"http://127.0.0.1:%d"}`, closed.(*syscall.SockaddrInet4).Port): "failed",
 		script("test -d ../a"): "passed", script("exit 1"): "failed", script("exit 2"): "inconclusive", `{"command":["true; true"]}`: "inconclusive",
 	} {
 		if r.apply(wire.Up, script(sleeps, `"check":`+check)); r.checkHealth(wire.Up) != want {
@@ -357,7 +357,7 @@ func TestLook_AsksTheCheck(t *testing.T) {
 		r.apply(wire.Up, script(sleeps, `"check":`+check))
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		err := r.Check(ctx, "a", wire.Up)
-		if _, no := errors.AsType[hook.CheckFailure](err); no || err == nil {
+		if _, failed := errors.AsType[hook.CheckFailure](err); failed || err == nil {
 			t.Errorf("%s hangs: %v", check, err)
 		}
 		cancel()
@@ -369,7 +369,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		p, err := parse(text)
 		if err == nil && (!SameProcess(text, text) || p.Command != nil && p.Command[0] == "" || strings.Contains(strings.Join(p.environment(nil), ""), "\x00")) {
-			t.Errorf("%+v is taken", p)
+			t.Errorf("%+v is accepted", p)
 		}
 	})
 }

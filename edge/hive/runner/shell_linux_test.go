@@ -6,22 +6,22 @@ import (
 	"muster/wire"
 )
 
-// A shell that does nothing but start programs is often caught between a fork and the program's start.
+// A shell that starts programs in a loop is often paused between fork and exec.
 func TestPaused_IsReachedWhileAProgramIsStarted(t *testing.T) {
 	t.Parallel()
-	r, config := newRig(t), script("echo >ready; while :; do sleep 0; done")
+	r, config := newFixture(t), script("echo >ready; while :; do sleep 0; done")
 	r.apply(wire.Up, config)
 	r.waitForFile("ready")
 	for range 20 {
-		r.eventually("it is seen to be paused", func() bool { r.apply(wire.Paused, config); return r.checkHealth(wire.Paused) == "passed" })
+		r.eventually("the check for paused passes", func() bool { r.apply(wire.Paused, config); return r.checkHealth(wire.Paused) == "passed" })
 		r.apply(wire.Up, config)
 	}
 }
 
-// To open /dev/stderr as a shell does empties the log.
-func TestEnd_HasTheLineOfWhoOpensItsOutputAnew(t *testing.T) {
+// A shell's redirection to /dev/stderr truncates the log.
+func TestExit_QuotesTheOutputAfterTheAgentTruncatesItsLog(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	for _, run := range [][2]string{
 		{"echo no database >/dev/stderr", ": no database"}, {"sleep 0.05; echo no database >/dev/stderr", ": no database"},
 		{"echo no database, and no disk >/dev/stderr", ": no database, and no disk"},

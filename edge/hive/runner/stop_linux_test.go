@@ -17,7 +17,7 @@ const (
 )
 
 // notices returns the texts of the runner's new notices.
-func (r *rig) notices() (texts string) {
+func (r *fixture) notices() (texts string) {
 	for _, n := range r.TakeNotices() {
 		texts += n.Text + "\n"
 	}
@@ -25,7 +25,7 @@ func (r *rig) notices() (texts string) {
 }
 
 // interrupted sends the stop signal, without waiting for the exit.
-func (r *rig) interrupted(state wire.State, config string) {
+func (r *fixture) interrupted(state wire.State, config string) {
 	r.t.Helper()
 	ctx, cancel := context.WithCancel(r.t.Context())
 	cancel()
@@ -37,34 +37,34 @@ func (r *rig) interrupted(state wire.State, config string) {
 func TestStop_WaitsForASlowExit(t *testing.T) {
 	t.Parallel()
 	const patient, hasty = `"stop":{"signal":"SIGINT","timeout":"1m"}`, `"stop":{"signal":"SIGINT","timeout":"800ms"}`
-	reopen := func(r *rig) { r.Close(); r.open(r.Dir) }
+	reopen := func(r *fixture) { r.Close(); r.open(r.Dir) }
 	for name, c := range map[string]struct {
 		running string
-		stop    func(r *rig)
+		stop    func(r *fixture)
 	}{
-		"new config is less patient": {patient, func(r *rig) { r.apply(wire.Up, script(sleeps, quickKill)) }},
-		"new config is more patient": {hasty, func(r *rig) { r.apply(wire.Up, script(sleeps, `"stop":{"signal":"SIGHUP","timeout":"1m"}`)) }},
-		"paused":                     {patient, func(r *rig) { r.apply(wire.Paused, script(sleeps)); r.apply(wire.Offline, "") }},
-		"adopted":                    {patient, func(r *rig) { reopen(r); r.apply(wire.Offline, "") }},
-		"hive restarts meanwhile":    {patient, func(r *rig) { r.interrupted(wire.Offline, ""); reopen(r); r.apply(wire.Offline, "") }},
-		"failed checks": {patient, func(r *rig) {
+		"new config is less patient": {patient, func(r *fixture) { r.apply(wire.Up, script(sleeps, quickKill)) }},
+		"new config is more patient": {hasty, func(r *fixture) { r.apply(wire.Up, script(sleeps, `"stop":{"signal":"SIGHUP","timeout":"1m"}`)) }},
+		"paused":                     {patient, func(r *fixture) { r.apply(wire.Paused, script(sleeps)); r.apply(wire.Offline, "") }},
+		"adopted":                    {patient, func(r *fixture) { reopen(r); r.apply(wire.Offline, "") }},
+		"hive restarts meanwhile":    {patient, func(r *fixture) { r.interrupted(wire.Offline, ""); reopen(r); r.apply(wire.Offline, "") }},
+		"failed checks": {patient, func(r *fixture) {
 			r.must(r.Apply(r.t.Context(), Request{Agent: "a", State: wire.Up, Config: script(savesSlowly, patient), Unwell: true}))
 			r.agent("a").current.Load().Leader.Signal(syscall.SIGKILL) // the new process
 		}},
-		"state file is lost": {patient, func(r *rig) {
+		"state file is lost": {patient, func(r *fixture) {
 			r.must(os.Remove(r.stateFile("a")))
 			reopen(r)
 			r.Recognize("a", script(savesSlowly, patient))
 			r.apply(wire.Offline, "")
 		}},
-		"timeout is raised meanwhile": {hasty, func(r *rig) {
+		"timeout is raised meanwhile": {hasty, func(r *fixture) {
 			r.interrupted(wire.Offline, "")
 			r.apply(wire.Offline, script(sleeps, patient))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newRig(t)
+			r := newFixture(t)
 			first := r.apply(wire.Up, script(savesSlowly, c.running))
 			r.waitForFile("ready")
 			c.stop(r)
@@ -78,7 +78,7 @@ func TestStop_WaitsForASlowExit(t *testing.T) {
 func TestStop_GivesNoticeOfEveryKill(t *testing.T) {
 	t.Parallel()
 	for _, state := range []wire.State{wire.Up, wire.Offline, wire.Destroyed} {
-		r := newRig(t)
+		r := newFixture(t)
 		r.apply(wire.Up, script(savesSlowly, quickKill))
 		r.waitForFile("ready")
 		r.apply(state, script(sleeps))
@@ -91,7 +91,7 @@ func TestStop_GivesNoticeOfEveryKill(t *testing.T) {
 // A hive that waited for the child could not shut down, or apply a longer timeout.
 func TestStop_OfChildrenAfterACrashCanBeInterrupted(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newFixture(t)
 	first := r.apply(wire.Up, script("(trap '' TERM; exec "+worker+") & wait", `"stop":{"timeout":"1h"}`))
 	child := r.child()
 	defer child.Signal(syscall.SIGKILL)

@@ -19,14 +19,15 @@ import (
 
 var offline = fakeSource(func(context.Context, string, any, any) error { return wire.ErrSilent })
 
-// twins returns a config with two equal files, two equal texts, and a secret as a file and a variable.
-func (f *fixture) twins() agentconfig.Spec {
+// equalAssets returns a config with two equal files, two equal texts, and a secret as a file and a
+// variable.
+func (f *fixture) equalAssets() agentconfig.Spec {
 	f.stored["db"] = []byte("hunter22")
 	entry := f.file([]byte("same"))
 	return f.spec(`"files":{"a":` + entry + `,"b":` + entry + `,"c":{"text":"t"},"d":{"text":"t"},"key":{"secret":"db","version":"x"}},"env":{"DB":{"secret":"db","version":"x"}}`)
 }
 
-func (f *fixture) expectTwins(spec agentconfig.Spec) {
+func (f *fixture) expectEqualAssets(spec agentconfig.Spec) {
 	f.t.Helper()
 	f.expectFiles("a 500 same", "b 500 same", "c 400 t", "d 400 t", "key 600 hunter22")
 	if env, err := f.Env(spec); err != nil || env["DB"] != "hunter22" {
@@ -36,7 +37,7 @@ func (f *fixture) expectTwins(spec agentconfig.Spec) {
 
 func TestInstall_RestoresWhatTheAgentChanged(t *testing.T) {
 	f := newFixture(t)
-	spec := f.twins()
+	spec := f.equalAssets()
 	f.deploy(spec)
 	for _, text := range []string{"evil", ""} {
 		f.write("a", text)
@@ -44,12 +45,12 @@ func TestInstall_RestoresWhatTheAgentChanged(t *testing.T) {
 		f.write("key", text)
 		f.expectFiles("a 500 "+text, "b 500 same", "c 400 "+text, "d 400 t", "key 600 "+text)
 		f.install(spec, "")
-		f.expectTwins(spec)
+		f.expectEqualAssets(spec)
 	}
 	in := func(name string) string { return filepath.Join(f.workDir, name) }
 	f.must(errors.Join(os.Chmod(in("a"), 0), os.Remove(in("b")), os.Remove(in("c")), os.Symlink("d", in("c")), os.Remove(in("key")), syscall.Mkfifo(in("key"), 0o600)))
 	f.install(spec, "")
-	f.expectTwins(spec)
+	f.expectEqualAssets(spec)
 }
 
 // large returns contents whose digest is remembered, and whose copy respects the disk's reserve.
@@ -103,30 +104,30 @@ func (f *fixture) installAsLinks(spec agentconfig.Spec) {
 func TestInstall_HealsTheStoreOfAnEarlierRelease(t *testing.T) {
 	for _, damage := range []string{"evil", ""} {
 		f := newFixture(t)
-		spec := f.twins()
+		spec := f.equalAssets()
 		f.installAsLinks(spec)
 		f.write("a", damage)
 		f.write("c", damage)
 		f.write("key", damage)
-		f.must(os.Remove(f.workDir + "/key")) // no link betrays the change
+		f.must(os.Remove(f.workDir + "/key")) // no hard link reveals the change
 		if _, err := f.Install(spec); f.Has(spec) || !errors.Is(err, errDamaged) {
 			t.Errorf("%q: a damaged cache is used: %v", damage, err)
 		}
 		f.deploy(spec)
-		f.expectTwins(spec)
+		f.expectEqualAssets(spec)
 	}
 }
 
 func TestInstall_StartsOfflineFromTheStoreOfAnEarlierRelease(t *testing.T) {
 	f := newFixture(t)
-	spec := f.twins()
+	spec := f.equalAssets()
 	f.installAsLinks(spec)
 	f.VerifySecrets(t.Context(), spec, offline)
 	f.install(spec, "secret db could not be fetched again")
 	f.write("a", "evil")
 	f.write("key", "evil")
 	f.install(spec, "secret db could not be fetched again")
-	f.expectTwins(spec)
+	f.expectEqualAssets(spec)
 
 	f.VerifySecrets(t.Context(), spec, f.source)
 	f.install(spec, "")

@@ -41,12 +41,12 @@ func (s *scenario) restart(k Saved) {
 	}
 }
 
-func TestAdmission_RejectedConfigLeavesTheLastOneInForce(t *testing.T) {
+func TestAdmission_RejectedConfigKeepsTheAcceptedOne(t *testing.T) {
 	for _, bad := range []string{
 		`{"comand":["web"]}`, `{"env":{"V":"2"}}`, `{"version":2}`, `{"command":"web"}`, `{"command":["new"],"service":"web"}`,
 	} {
 		s := serving(t)
-		inForce := func(when string) {
+		expectInEffect := func(when string) {
 			t.Helper()
 			s.runChecks("y")
 			if l := s.entry(); l.State != wire.Up || !strings.Contains(l.Error, "stays in effect") ||
@@ -57,24 +57,24 @@ func TestAdmission_RejectedConfigLeavesTheLastOneInForce(t *testing.T) {
 		if s.set(t, wire.Up, bad); s.applyDue() != "" {
 			t.Errorf("%s changes the agent", bad)
 		}
-		inForce("at first")
+		expectInEffect("at first")
 
 		s.ProcessExited("a", "killed", 0, s.now)
 		s.now = s.NextWakeup(s.now)
 		s.applyDue()
-		inForce("after a crash")
+		expectInEffect("after a crash")
 
 		s.restart(Saved{Agents: s.checkpoints()})
 		if err := s.SetCachedDeclaration(2, recordOf(wire.Up, bad)); err != nil {
 			t.Fatal(err)
 		}
 		s.applyDue()
-		inForce("after an offline start")
+		expectInEffect("after an offline start")
 
 		s.restart(Saved{Revision: 1, Record: string(recordOf(wire.Up, webConfig))})
 		s.set(t, wire.Up, bad)
 		s.applyDue()
-		inForce("after an upgrade")
+		expectInEffect("after an upgrade")
 
 		if s.set(t, wire.Up, webConfig); s.applyDue() != "" || s.entry().Error != "" {
 			t.Errorf("%s, rolled back: %+v", bad, s.entry())
@@ -82,7 +82,7 @@ func TestAdmission_RejectedConfigLeavesTheLastOneInForce(t *testing.T) {
 	}
 }
 
-func TestAdmission_ConfigInForce(t *testing.T) {
+func TestAdmission_ConfigInEffect(t *testing.T) {
 	const runs, typo, plain = `{"command":["web"]}`, `{"comand":["web"]}`, `{"version":2}`
 	for steps, want := range map[string]string{
 		"up " + plain:                                       plain,
@@ -101,11 +101,11 @@ func TestAdmission_ConfigInForce(t *testing.T) {
 			s.set(t, wire.State(words[0]), words[1])
 			s.applyDue()
 		}
-		got, line := s.agents["a"].appliedConfig, s.entry()
-		if line.Error != "" {
+		got, entry := s.agents["a"].appliedConfig, s.entry()
+		if entry.Error != "" {
 			got += " error"
 		}
-		if line.Warning != "" {
+		if entry.Warning != "" {
 			got += " warning"
 		}
 		if got != want {
@@ -130,7 +130,7 @@ func TestAdmission_EqualValueOnlyChangesTheHash(t *testing.T) {
 	for _, s := range []*scenario{serving(t), hook} {
 		s.set(t, wire.Up, reordered)
 		if did, l := s.applyDue(), s.entry(); did != "" || l.State != wire.Up || l.ConfigHash != wire.Config(reordered).Hash() {
-			t.Errorf("runner %t: does %q, reports %+v", s.opts.HasRunner, did, l)
+			t.Errorf("runner %t: starts %q, reports %+v", s.opts.HasRunner, did, l)
 		}
 	}
 }
@@ -187,7 +187,7 @@ func TestAdmission_WaitsForTheProgram(t *testing.T) {
 	s.findPrograms("not found")
 	if did, got := s.applyDue(), s.entry(); did != "" || got.State != wire.Up || got.ConfigHash != wire.Config(webConfig).Hash() ||
 		got.Error != "not found; the previous version keeps running" || !s.agents["a"].wantRegistered {
-		t.Errorf("does %q, reports %+v", did, got)
+		t.Errorf("starts %q, reports %+v", did, got)
 	}
 	s.runChecks("n") // no drain
 	if s.applyDue(); s.entry().ConfigHash != wire.Config(next).Hash() {

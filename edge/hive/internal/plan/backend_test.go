@@ -77,7 +77,7 @@ func TestBackend_IsUpOnlyOnceRegistered(t *testing.T) {
 	s.now = a.checkDue
 	s.DueChecks(s.now)
 	if s.FinishCheck("a", nil, s.now); s.entry().State != wire.StateUnknown {
-		t.Errorf("before the answer: %+v", s.entry())
+		t.Errorf("before the confirmation: %+v", s.entry())
 	}
 	if s.LeaseFailed("a", outage, s.now); !strings.Contains(s.entry().Error, "not yet registered") {
 		t.Errorf("during an outage: %+v", s.entry())
@@ -94,7 +94,7 @@ func TestBackend_UnknownAgentIsDeregistered(t *testing.T) {
 	s := serving(t)
 	s.now = s.now.Add(3*checkInterval + CheckTimeout + time.Second)
 	if l := s.entry(); l.State != wire.StateUnknown || s.agents["a"].wantRegistered {
-		t.Errorf("without a recent check it is %s, and serves: %t", l.State, s.agents["a"].wantRegistered)
+		t.Errorf("without a recent check the agent is %s; registered: %t", l.State, s.agents["a"].wantRegistered)
 	}
 }
 
@@ -105,6 +105,6 @@ func TestBackend_SuccessorIsRegistered(t *testing.T) {
 	}
 	did := s.applyDue() + " " + s.applyDue()
 	if s.runChecks("y"); did != "a:destroyed a:up" || !s.agents["a"].wantRegistered {
-		t.Errorf("does %q, serves: %t", did, s.agents["a"].wantRegistered)
+		t.Errorf("starts %q; registered: %t", did, s.agents["a"].wantRegistered)
 	}
 }

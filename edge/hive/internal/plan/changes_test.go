@@ -9,103 +9,103 @@ import (
 	"muster/wire"
 )
 
-func TestPlan_FailedChangeIsTriedAgainAfterGrowingPauses(t *testing.T) {
+func TestPlan_RetriesAFailedChangeWithBackoff(t *testing.T) {
 	p := newPlan()
 	mustDeclare(t, p, 1, "a:up")
 	now := start
-	for i, pause := range []time.Duration{1, 2, 4, 8, 16, 30, 30, 30} {
-		pause *= time.Second
+	for i, delay := range []time.Duration{1, 2, 4, 8, 16, 30, 30, 30} {
+		delay *= time.Second
 		if got := startDue(p, now); got != "a:up" {
-			t.Fatalf("try %d: does %q", i+1, got)
+			t.Fatalf("attempt %d: starts %q", i+1, got)
 		}
 		p.FinishChange(Action{"a", wire.Up}, fmt.Sprint("problem ", i), now)
 		if r := p.report(now).Agents["a"]; r.State != wire.StateUnknown || r.Error != fmt.Sprint("problem ", i) {
-			t.Errorf("after try %d it reports %+v", i+1, r)
+			t.Errorf("after attempt %d: reports %+v", i+1, r)
 		}
-		if at := p.NextWakeup(now); !at.Equal(now.Add(pause)) {
-			t.Fatalf("after try %d it waits %v, want %v", i+1, at.Sub(now), pause)
+		if at := p.NextWakeup(now); !at.Equal(now.Add(delay)) {
+			t.Fatalf("after attempt %d: backoff %v, want %v", i+1, at.Sub(now), delay)
 		}
-		if got := startDue(p, now.Add(pause-1)); got != "" {
-			t.Errorf("try %d comes too early", i+2)
+		if got := startDue(p, now.Add(delay-1)); got != "" {
+			t.Errorf("attempt %d starts too early", i+2)
 		}
-		now = now.Add(pause)
+		now = now.Add(delay)
 	}
 	startDue(p, now)
 	p.FinishChange(Action{"a", wire.Up}, "", now)
 	if got := reports(p); got != "a:up" {
-		t.Errorf("once it went well it reports %s", got)
+		t.Errorf("after a success: reports %s", got)
 	}
 	mustDeclare(t, p, 2, "a:paused")
 	startDue(p, now)
 	p.FinishChange(Action{"a", wire.Paused}, "no", now)
 	if at := p.NextWakeup(now); !at.Equal(now.Add(time.Second)) {
-		t.Errorf("the next failure is not a first one: it waits %v", at.Sub(now))
+		t.Errorf("a success did not reset the backoff: %v", at.Sub(now))
 	}
 }
 
-// Thousands of agents that go on failing would else have the hive report all the time.
-func TestPlan_SameFailureAgainIsNoNews(t *testing.T) {
+// Otherwise thousands of failing agents would make the hive report continuously.
+func TestPlan_RepeatedFailureNeedsNoReport(t *testing.T) {
 	p := newPlan()
 	mustDeclare(t, p, 1, "a:up")
 	for i, c := range []struct {
-		problem string
-		news    bool
+		problem     string
+		needsReport bool
 	}{{"no disk", true}, {"no disk", false}, {"no memory", true}, {"no memory", false}, {"", true}} {
 		now := start.Add(time.Duration(i) * maxRetryDelay)
 		startDue(p, now)
-		if news := p.FinishChange(Action{"a", wire.Up}, c.problem, now); news != c.news {
-			t.Errorf("try %d, %q: news %t", i+1, c.problem, news)
+		if needsReport := p.FinishChange(Action{"a", wire.Up}, c.problem, now); needsReport != c.needsReport {
+			t.Errorf("attempt %d, %q: needsReport %t", i+1, c.problem, needsReport)
 		}
 	}
 }
 
-// For ever is long: the pause neither grows past its limit nor wraps around.
-func TestPlan_PauseStaysAtItsLimit(t *testing.T) {
+// After many failures, the backoff neither exceeds its limit nor overflows.
+func TestPlan_BackoffIsCapped(t *testing.T) {
 	p := newPlan()
 	mustDeclare(t, p, 1, "a:up")
 	now := start
 	for range 200 {
 		startDue(p, now)
 		p.FinishChange(Action{"a", wire.Up}, "no", now)
-		if pause := p.NextWakeup(now).Sub(now); pause < time.Second || pause > 30*time.Second {
-			t.Fatalf("it waits %v", pause)
+		if delay := p.NextWakeup(now).Sub(now); delay < time.Second || delay > 30*time.Second {
+			t.Fatalf("backoff %v", delay)
 		}
 		now = p.NextWakeup(now)
 	}
 }
 
-func TestPlan_SameDeclarationAgainDoesNotHurryARetry(t *testing.T) {
+func TestPlan_UnchangedAgentKeepsItsBackoff(t *testing.T) {
 	p := newPlan()
 	mustDeclare(t, p, 1, "a:up")
 	startDue(p, start)
 	p.FinishChange(Action{"a", wire.Up}, "no", start)
 	mustDeclare(t, p, 2, "a:up b:up")
 	if got := startDue(p, start); got != "b:up" {
-		t.Errorf("does %s", got)
+		t.Errorf("starts %s", got)
 	}
 }
 
-func TestPlan_ChangedWishDuringAChange(t *testing.T) {
+func TestPlan_NewDesiredStateDuringAChange(t *testing.T) {
 	for name, c := range map[string]struct {
-		wishes  []string // that come while a is brought up
-		problem string
-		next    string // done right afterwards
-		reports string
+		declarations []string // declared while the change to up is in progress
+		problem      string
+		next         string // the change that starts next
+		reports      string
 	}{
-		"another one":                        {[]string{"a:paused"}, "", "a:paused", "a:up"},
-		"another one, and the old one fails": {[]string{"a:paused"}, "no", "a:paused", "a:unknown"},
-		"away and back":                      {[]string{"a:paused", "a:up"}, "", "", "a:up"},
-		"away and back, and it fails":        {[]string{"a:paused", "a:up"}, "no", "", "a:unknown!"},
-		"destroyed":                          {[]string{"a:destroyed"}, "", "a:destroyed", "a:up"},
-		"the same":                           {[]string{"a:up", "a:up"}, "", "", "a:up"},
+		"new state":                       {[]string{"a:paused"}, "", "a:paused", "a:up"},
+		"new state, and the change fails": {[]string{"a:paused"}, "no", "a:paused", "a:unknown"},
+		"reverted":                        {[]string{"a:paused", "a:up"}, "", "", "a:up"},
+		"reverted, and the change fails":  {[]string{"a:paused", "a:up"}, "no", "", "a:unknown!"},
+		"destroyed":                       {[]string{"a:destroyed"}, "", "a:destroyed", "a:up"},
+		"same state":                      {[]string{"a:up", "a:up"}, "", "", "a:up"},
 	} {
 		p := newPlan()
 		mustDeclare(t, p, 1, "a:up")
 		startDue(p, start)
-		for i, wish := range c.wishes {
-			mustDeclare(t, p, uint64(i+2), wish)
+		for i, agents := range c.declarations {
+			mustDeclare(t, p, uint64(i+2), agents)
 			if got := startDue(p, start.Add(time.Hour)); got != "" {
-				t.Errorf("%s: does %s while the first change is under way", name, got)
+				t.Errorf("%s: starts %s while the first change is in progress", name, got)
 			}
 		}
 		p.FinishChange(Action{"a", wire.Up}, c.problem, start)
@@ -113,13 +113,12 @@ func TestPlan_ChangedWishDuringAChange(t *testing.T) {
 			t.Errorf("%s: reports %s, want %s", name, got, c.reports)
 		}
 		if got := startDue(p, start); got != c.next {
-			t.Errorf("%s: does %q, want %q", name, got, c.next)
+			t.Errorf("%s: starts %q, want %q", name, got, c.next)
 		}
 	}
 }
 
-// A new wish is not made to wait for what went wrong with the old one.
-func TestPlan_ChangedWishEndsThePause(t *testing.T) {
+func TestPlan_NewDesiredStateResetsTheBackoff(t *testing.T) {
 	p := newPlan()
 	mustDeclare(t, p, 1, "a:up")
 	for range 6 {
@@ -128,26 +127,26 @@ func TestPlan_ChangedWishEndsThePause(t *testing.T) {
 	}
 	mustDeclare(t, p, 2, "a:paused")
 	if got := startDue(p, start); got != "a:paused" || reports(p) != "a:unknown" {
-		t.Errorf("does %q and reports %s", got, reports(p))
+		t.Errorf("starts %q and reports %s", got, reports(p))
 	}
 }
 
-func TestPlan_ChangesRunInParallelUpToABound(t *testing.T) {
+func TestPlan_LimitsConcurrentChanges(t *testing.T) {
 	p := newPlan()
 	var agents []string
 	for i := range 3*maxConcurrentChanges + 1 {
 		agents = append(agents, fmt.Sprintf("a%02d:up", i))
 	}
 	mustDeclare(t, p, 1, strings.Join(agents, " "))
-	under := p.StartChanges(start)
-	if len(under) != maxConcurrentChanges || startDue(p, start) != "" {
-		t.Fatalf("%d run at once, want %d", len(under), maxConcurrentChanges)
+	running := p.StartChanges(start)
+	if len(running) != maxConcurrentChanges || startDue(p, start) != "" {
+		t.Fatalf("%d run at once, want %d", len(running), maxConcurrentChanges)
 	}
-	for ended := 0; len(under) > 0; ended++ {
-		p.FinishChange(under[0].Action, "", start)
-		under = append(under[1:], p.StartChanges(start)...)
-		if len(under) > maxConcurrentChanges || len(under) < min(maxConcurrentChanges, len(agents)-ended-1) {
-			t.Fatalf("%d run at once after %d ended", len(under), ended+1)
+	for ended := 0; len(running) > 0; ended++ {
+		p.FinishChange(running[0].Action, "", start)
+		running = append(running[1:], p.StartChanges(start)...)
+		if len(running) > maxConcurrentChanges || len(running) < min(maxConcurrentChanges, len(agents)-ended-1) {
+			t.Fatalf("%d run at once after %d ended", len(running), ended+1)
 		}
 	}
 	if got := reports(p); got != strings.Join(agents, " ") {
@@ -155,8 +154,8 @@ func TestPlan_ChangesRunInParallelUpToABound(t *testing.T) {
 	}
 }
 
-// Those that fail are soon due again, and must not take every turn from those behind them.
-func TestPlan_FailingAgentsHoldUpNobody(t *testing.T) {
+// Failing agents are soon due again, and must not take every slot from the agents after them.
+func TestPlan_FailingAgentsDoNotStarveOthers(t *testing.T) {
 	p := newPlan()
 	var agents []string
 	for i := range 3 * maxConcurrentChanges {
@@ -165,31 +164,31 @@ func TestPlan_FailingAgentsHoldUpNobody(t *testing.T) {
 	mustDeclare(t, p, 1, strings.Join(agents, " "))
 	for round := range 6 {
 		now := start.Add(time.Duration(round) * maxRetryDelay)
-		turn := p.StartChanges(now)
+		started := p.StartChanges(now)
 		var names []string
-		for _, a := range turn {
+		for _, a := range started {
 			names = append(names, a.Agent+":up")
 			p.FinishChange(a.Action, "no", now)
 		}
 		from := round % 3 * maxConcurrentChanges
 		if got, want := strings.Join(names, " "), strings.Join(agents[from:from+maxConcurrentChanges], " "); got != want {
-			t.Errorf("round %d: does %s, want %s", round, got, want)
+			t.Errorf("round %d: starts %s, want %s", round, got, want)
 		}
 	}
 }
 
-// A change that hangs is stopped for another config as for another state.
-func TestPlan_StopsAChangeWithAnOldConfig(t *testing.T) {
+// A new config cancels a hung change, as a new state does.
+func TestPlan_CancelsAChangeWithAnOldConfig(t *testing.T) {
 	p := newPlan()
 	mustDeclare(t, p, 1, "a:up:1")
 	startDue(p, start)
 	mustDeclare(t, p, 2, "a:up:2")
 	if p.CancelStaleChanges(start); len(p.CancelStaleChanges(start.Add(staleChangeGrace))) != 1 {
-		t.Error("the change goes on")
+		t.Error("the change is not cancelled")
 	}
 }
 
-func TestPlan_ChangesThatHangHoldUpNobodyElse(t *testing.T) {
+func TestPlan_SlowChangesReleaseTheirSlots(t *testing.T) {
 	p := newPlan()
 	var agents []string
 	for i := range 2*maxConcurrentChanges + 1 {
@@ -199,14 +198,14 @@ func TestPlan_ChangesThatHangHoldUpNobodyElse(t *testing.T) {
 	for now := start; len(agents) > 0; now = now.Add(slowChange) {
 		n := min(maxConcurrentChanges, len(agents))
 		if got, want := startDue(p, now), strings.Join(agents[:n], " "); got != want {
-			t.Errorf("after %v it does %q, want %q", now.Sub(start), got, want)
+			t.Errorf("after %v: starts %q, want %q", now.Sub(start), got, want)
 		}
 		agents = agents[n:]
 		if early := startDue(p, now.Add(slowChange-1)); early != "" {
-			t.Errorf("does %s although others have just begun", early)
+			t.Errorf("starts %s before a slot is free", early)
 		}
 		if at := p.NextWakeup(now); len(agents) > 0 && !at.Equal(now.Add(slowChange)) {
-			t.Errorf("after %v the next ones are due in %v, want %v", now.Sub(start), at.Sub(now), slowChange)
+			t.Errorf("after %v the next changes are due in %v, want %v", now.Sub(start), at.Sub(now), slowChange)
 		}
 	}
 }
@@ -216,74 +215,74 @@ func cancelled(p *Plan, now time.Time) string {
 	return strings.Trim(fmt.Sprint(p.CancelStaleChanges(now)), "[]")
 }
 
-func TestPlan_ChangeIsStoppedSomeTimeAfterAnotherStateIsWanted(t *testing.T) {
+func TestPlan_CancelsAStaleChangeAfterTheGracePeriod(t *testing.T) {
 	for name, c := range map[string]struct {
-		wishes []string // one each 10 s, from an hour on
-		stops  time.Duration
+		declarations []string // declared 10 s apart, starting an hour after the change
+		cancelAfter  time.Duration
 	}{
-		"the same":                   {[]string{"a:up"}, 0},
-		"another one":                {[]string{"a:destroyed"}, staleChangeGrace},
-		"one after another":          {[]string{"a:paused", "a:destroyed"}, staleChangeGrace},
-		"away and back":              {[]string{"a:paused", "a:up"}, 0},
-		"away and back and away":     {[]string{"a:paused", "a:up", "a:paused"}, 2*slowChange + staleChangeGrace},
-		"one that cannot be read":    {[]string{"a:banana"}, 0},
-		"nothing of it":              {[]string{""}, 0},
-		"away, and nothing readable": {[]string{"a:paused", "a:banana"}, 0},
-		"away, and it is left out":   {[]string{"a:paused", ""}, 0},
+		"same state":                   {[]string{"a:up"}, 0},
+		"new state":                    {[]string{"a:destroyed"}, staleChangeGrace},
+		"two new states":               {[]string{"a:paused", "a:destroyed"}, staleChangeGrace},
+		"reverted":                     {[]string{"a:paused", "a:up"}, 0},
+		"reverted, then changed again": {[]string{"a:paused", "a:up", "a:paused"}, 2*slowChange + staleChangeGrace},
+		"unreadable state":             {[]string{"a:banana"}, 0},
+		"undeclared":                   {[]string{""}, 0},
+		"new state, then unreadable":   {[]string{"a:paused", "a:banana"}, 0},
+		"new state, then undeclared":   {[]string{"a:paused", ""}, 0},
 	} {
 		p := newPlan()
 		mustDeclare(t, p, 1, "a:up")
 		startDue(p, start)
 		now := start.Add(time.Hour)
 		first := now
-		for i, wish := range c.wishes {
-			mustDeclare(t, p, uint64(i+2), wish)
+		for i, agents := range c.declarations {
+			mustDeclare(t, p, uint64(i+2), agents)
 			if got := cancelled(p, now); got != "" {
-				t.Errorf("%s: stops %s at once", name, got)
+				t.Errorf("%s: cancels %s at once", name, got)
 			}
 			now = now.Add(slowChange)
 		}
-		if c.stops == 0 {
+		if c.cancelAfter == 0 {
 			if got := cancelled(p, first.Add(time.Hour)); got != "" {
-				t.Errorf("%s: stops %s", name, got)
+				t.Errorf("%s: cancels %s", name, got)
 			}
 			continue
 		}
-		due := first.Add(c.stops)
+		due := first.Add(c.cancelAfter)
 		if at := p.NextWakeup(now); !at.Equal(due) {
-			t.Errorf("%s: the next is due after %v, want %v", name, at.Sub(first), c.stops)
+			t.Errorf("%s: the next wakeup is after %v, want %v", name, at.Sub(first), c.cancelAfter)
 		}
 		if early, got, again := cancelled(p, due.Add(-1)), cancelled(p, due), cancelled(p, due.Add(time.Hour)); early != "" || got != "{a up}" || again != "" {
-			t.Errorf("%s: stops %q, %q and %q", name, early, got, again)
+			t.Errorf("%s: cancels %q, %q and %q", name, early, got, again)
 		}
 		if at := p.NextWakeup(due); !at.IsZero() {
-			t.Errorf("%s: once it is stopped, the next is due after %v", name, at.Sub(first))
+			t.Errorf("%s: after the cancellation, the next wakeup is after %v", name, at.Sub(first))
 		}
 		p.FinishChange(Action{"a", wire.Up}, "signal: terminated", due)
 		if got, want := startDue(p, due), "a:"+string(p.agents["a"].desiredState); got != want || reports(p) != "a:unknown" {
-			t.Errorf("%s: then it does %q and reports %s, want %s", name, got, reports(p), want)
+			t.Errorf("%s: then starts %q and reports %s, want %s", name, got, reports(p), want)
 		}
 	}
 }
 
-func TestPlan_ReportsSinceWhenAChangeHangs(t *testing.T) {
+func TestPlan_ReportsTheStartOfAHungChange(t *testing.T) {
 	p := newPlan()
 	mustDeclare(t, p, 1, "a:up b:up")
 	startDue(p, start)
 	p.FinishChange(Action{"b", wire.Up}, "exit status 1", start)
 	startDue(p, start.Add(time.Second))
-	says := func(after time.Duration, a, b string) {
+	expectErrors := func(after time.Duration, a, b string) {
 		t.Helper()
 		r := p.report(start.Add(after)).Agents
 		if r["a"].Error != a || r["b"].Error != b {
-			t.Errorf("after %v it reports %q and %q, want %q and %q", after, r["a"].Error, r["b"].Error, a, b)
+			t.Errorf("after %v: reports %q and %q, want %q and %q", after, r["a"].Error, r["b"].Error, a, b)
 		}
 	}
 	const since = "the command for up has been running since 2026-01-02T03:04:0"
-	says(longChange-1, "", "exit status 1")
-	says(longChange, since+"5Z", "exit status 1")
-	says(time.Hour, since+"5Z", "exit status 1; "+since+"6Z")
+	expectErrors(longChange-1, "", "exit status 1")
+	expectErrors(longChange, since+"5Z", "exit status 1")
+	expectErrors(time.Hour, since+"5Z", "exit status 1; "+since+"6Z")
 	p.FinishChange(Action{"a", wire.Up}, "", start.Add(time.Hour))
 	p.FinishChange(Action{"b", wire.Up}, "", start.Add(time.Hour))
-	says(time.Hour, "", "")
+	expectErrors(time.Hour, "", "")
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // checkResults maps a letter to a check result: y for passed, n for failed, ? for inconclusive.
-var checkResults = map[rune]error{'y': nil, 'n': hook.CheckFailure("ill"), '?': errors.New("silence")}
+var checkResults = map[rune]error{'y': nil, 'n': hook.CheckFailure("unhealthy"), '?': errors.New("timeout")}
 
 // scenario is a plan that uses the runner and has one agent, "a", together with a fake clock.
 type scenario struct {
@@ -76,42 +76,42 @@ func (s *scenario) runChecks(letters string) (reapply bool) {
 // entry returns the agent's entry in the report.
 func (s *scenario) entry() wire.ReportAgent { return s.report(s.now).Agents["a"] }
 
-func TestLook_WhatAnswersMakeOfAnAgent(t *testing.T) {
+func TestCheck_ResultsDecideStateRegistrationAndRestart(t *testing.T) {
 	for letters, want := range map[string]string{
-		"": "unknown", "y": "up serves", "nnnnnn": "unknown", "nnnnnnnn": "unknown again", "nnny": "up serves",
-		"yn": "unknown", "ynynyn": "unknown", "yny": "up serves", "yn?": "unknown", "ynn": "unknown again", "yn?n": "unknown again",
-		"y???": "up serves", "y????": "unknown", "y?????": "unknown", "y?????????y": "up serves",
+		"": "unknown", "y": "up registered", "nnnnnn": "unknown", "nnnnnnnn": "unknown restarted", "nnny": "up registered",
+		"yn": "unknown", "ynynyn": "unknown", "yny": "up registered", "yn?": "unknown", "ynn": "unknown restarted", "yn?n": "unknown restarted",
+		"y???": "up registered", "y????": "unknown", "y?????": "unknown", "y?????????y": "up registered",
 	} {
 		s := newScenario(t)
 		s.runChecks(letters)
-		line := s.entry()
-		got := string(line.State)
+		entry := s.entry()
+		got := string(entry.State)
 		if s.agents["a"].wantRegistered {
-			got += " serves"
+			got += " registered"
 		}
 		if s.applyDue() != "" && s.entry().Restarts == 1 {
-			got += " again"
+			got += " restarted"
 		}
-		if got != want || letters != "" && (line.ObservedAt == nil || (line.Error == "") != (line.State == wire.Up)) {
-			t.Errorf("%q: %s, want %s; %+v", letters, got, want, line)
+		if got != want || letters != "" && (entry.ObservedAt == nil || (entry.Error == "") != (entry.State == wire.Up)) {
+			t.Errorf("%q: %s, want %s; %+v", letters, got, want, entry)
 		}
 	}
 }
 
-func TestLook_SlowStartersGetTwiceAsLongEachTime(t *testing.T) {
+func TestCheck_StartupGraceDoublesWithEachRestart(t *testing.T) {
 	s := newScenario(t)
 	for _, grace := range []time.Duration{30 * time.Second, time.Minute, 2 * time.Minute} {
 		began := s.now
 		for !s.runChecks("n") {
 		}
 		if took := s.now.Sub(began); took < grace+checkInterval || took > grace+3*checkInterval {
-			t.Errorf("given up after %v, want two looks after %v", took, grace)
+			t.Errorf("restarted after %v, want two checks after %v", took, grace)
 		}
 		s.applyDue()
 	}
 }
 
-func TestLook_AYesLastsThreeRoundsWhereThoseAreLong(t *testing.T) {
+func TestCheck_PassStaysValidForThreeSlowRounds(t *testing.T) {
 	s := &scenario{runnerPlan(), start}
 	var agents strings.Builder
 	for i := range 5000 {
@@ -121,9 +121,9 @@ func TestLook_AYesLastsThreeRoundsWhereThoseAreLong(t *testing.T) {
 	for s.applyDue() != "" {
 	}
 	for range 2 * 5000 / MaxConcurrentChecks {
-		turn, _, _ := s.DueChecks(s.now)
+		due, _, _ := s.DueChecks(s.now)
 		s.now = s.now.Add(slowCheck / 2)
-		for _, a := range turn {
+		for _, a := range due {
 			s.FinishCheck(a.Agent, nil, s.now)
 		}
 	}
@@ -138,41 +138,41 @@ func TestLook_AYesLastsThreeRoundsWhereThoseAreLong(t *testing.T) {
 	}
 }
 
-func TestEnd_PausesGrowUntilItRunsForAMinute(t *testing.T) {
+func TestExit_BackoffGrowsUntilTheProcessIsStable(t *testing.T) {
 	s := newScenario(t)
-	for i, pause := range []time.Duration{1, 2, 4, 8, 16, 30, 30, 1, 2} {
+	for i, delay := range []time.Duration{1, 2, 4, 8, 16, 30, 30, 1, 2} {
 		ran := stableUptime - 1
 		if i == 7 {
 			ran = stableUptime
 		}
 		s.ProcessExited("a", "exit status 3: no port", ran, s.now)
-		if got := s.NextWakeup(s.now).Sub(s.now); got != pause*time.Second {
-			t.Fatalf("end %d: it waits %v, want %d s", i+1, got, pause)
+		if got := s.NextWakeup(s.now).Sub(s.now); got != delay*time.Second {
+			t.Fatalf("exit %d: backoff %v, want %d s", i+1, got, delay)
 		}
 		s.now = s.NextWakeup(s.now)
 		s.applyDue()
 		if l := s.entry(); l.State != wire.StateUnknown || l.Error != "exit status 3: no port" || l.Restarts != i+1 || !l.Since.Equal(start) {
-			t.Fatalf("end %d: %+v %+v", i+1, l, l.Observed)
+			t.Fatalf("exit %d: %+v %+v", i+1, l, l.Observed)
 		}
 	}
 	s.ProcessExited("a", "again", 0, s.now)
 	if s.declareWeb(t, "up", `"n":2`); s.applyDue() != "a:up" || s.entry().Restarts != 0 || s.entry().Error != "" {
-		t.Errorf("a new wish waits for the pause, or has the old one's past: %+v", s.entry())
+		t.Errorf("a new config inherits the backoff, restarts or error of the old one: %+v", s.entry())
 	}
 }
 
-func TestBackend_GoesWithItsProcessAtOnce(t *testing.T) {
-	for wish, serves := range map[[2]string]bool{{"paused", `"n":1`}: false, {"up", `"n":2`}: false, {"up", `"n":1,"check":{}`}: true} {
+func TestBackend_IsDeregisteredOnceItsProcessMustStop(t *testing.T) {
+	for desired, registered := range map[[2]string]bool{{"paused", `"n":1`}: false, {"up", `"n":2`}: false, {"up", `"n":1,"check":{}`}: true} {
 		s := newScenario(t)
 		s.runChecks("y")
-		s.declareWeb(t, wish[0], wish[1])
-		if s.findPrograms(""); s.agents["a"].wantRegistered != serves {
-			t.Errorf("%v: serves is %t", wish, !serves)
+		s.declareWeb(t, desired[0], desired[1])
+		if s.findPrograms(""); s.agents["a"].wantRegistered != registered {
+			t.Errorf("%v: registered is %t", desired, !registered)
 		}
 	}
 }
 
-func TestSince_OfAHiveThatDoesNotLook(t *testing.T) {
+func TestSince_WithoutHealthChecks(t *testing.T) {
 	p, later := reconciled(t, "a:up:1 b:up"), start.Add(time.Hour)
 	mustDeclare(t, p, 2, "a:up:2 b:up")
 	p.FinishChange(p.StartChanges(later)[0].Action, "", later)
@@ -181,15 +181,16 @@ func TestSince_OfAHiveThatDoesNotLook(t *testing.T) {
 	}
 }
 
-// Whatever comes in whatever order: one look at a time for an agent and eight quick ones in all, no state is reported without a recent yes from a
-// look that began after its last change or end, only what runs is a backend, and in the end all is as declared.
-func TestLook_Property(t *testing.T) {
+// For any sequence of events: an agent has one check at a time; at most MaxConcurrentChecks checks
+// hold a slot; a known state is reported only on a recent passed check that began after the last
+// change or exit; only running agents are registered; and all agents converge.
+func TestCheck_Property(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, now := runnerPlan(), start
 		var changes []Action
-		var looks []string
-		began, counts, yes := map[string]time.Time{}, map[string]bool{}, map[string]time.Time{}
-		forget := func(name string) { delete(counts, name); delete(yes, name) }
+		var checks []string
+		began, counts, passedAt := map[string]time.Time{}, map[string]bool{}, map[string]time.Time{}
+		forget := func(name string) { delete(counts, name); delete(passedAt, name) }
 		confirm := func() {
 			for _, u := range p.TakeLeaseUpdates() {
 				p.LeaseConfirmed(u.Agent, u.Register, now)
@@ -202,23 +203,23 @@ func TestLook_Property(t *testing.T) {
 				changes = append(changes, a.Action)
 				forget(a.Agent)
 			}
-			turn, _, _ := p.DueChecks(now)
-			for _, c := range turn {
+			due, _, _ := p.DueChecks(now)
+			for _, c := range due {
 				a := p.agents[c.Agent]
-				if slices.Contains(looks, a.name) || a.change != nil {
-					t.Fatalf("%s is looked at twice, or while it changes", a.name)
+				if slices.Contains(checks, a.name) || a.change != nil {
+					t.Fatalf("%s has two checks at once, or a check during a change", a.name)
 				}
-				looks, began[a.name], counts[a.name] = append(looks, a.name), now, true
+				checks, began[a.name], counts[a.name] = append(checks, a.name), now, true
 			}
-			if quick := slices.DeleteFunc(slices.Clone(looks), func(n string) bool { return now.Sub(began[n]) >= slowCheck }); len(quick) > MaxConcurrentChecks {
-				t.Fatalf("at once: %v", quick)
+			if quick := slices.DeleteFunc(slices.Clone(checks), func(n string) bool { return now.Sub(began[n]) >= slowCheck }); len(quick) > MaxConcurrentChecks {
+				t.Fatalf("too many concurrent checks: %v", quick)
 			}
-			for name, line := range p.report(now).Agents {
-				if line.State != wire.StateUnknown && now.Sub(yes[name]) > 3*checkInterval+CheckTimeout {
-					t.Fatalf("%s is %s by a yes of %v at %v", name, line.State, yes[name], now)
+			for name, entry := range p.report(now).Agents {
+				if entry.State != wire.StateUnknown && now.Sub(passedAt[name]) > 3*checkInterval+CheckTimeout {
+					t.Fatalf("%s is %s on a check that passed at %v, at %v", name, entry.State, passedAt[name], now)
 				}
 				if a := p.agents[name]; a.wantRegistered && (!a.running || a.desiredState != "" && a.desiredState != wire.Up) {
-					t.Fatalf("%s serves: %+v", name, a)
+					t.Fatalf("%s is registered: %+v", name, a)
 				}
 			}
 		}
@@ -227,26 +228,26 @@ func TestLook_Property(t *testing.T) {
 			p.FinishChange(changes[i], problem, now)
 			changes = slices.Delete(changes, i, i+1)
 		}
-		saw := func(i int, letter rune) {
-			if p.FinishCheck(looks[i], checkResults[letter], now); letter == 'y' && counts[looks[i]] {
-				yes[looks[i]] = now
+		finishCheck := func(i int, letter rune) {
+			if p.FinishCheck(checks[i], checkResults[letter], now); letter == 'y' && counts[checks[i]] {
+				passedAt[checks[i]] = now
 			}
-			looks = slices.Delete(looks, i, i+1)
+			checks = slices.Delete(checks, i, i+1)
 		}
-		wishes := map[int]string{}
+		desired := map[int]string{}
 		for range 150 {
 			switch event, i := rapid.IntRange(0, 7).Draw(t, "event"), rapid.IntRange(0, 11).Draw(t, "which"); {
 			case event == 0:
-				wishes[i] = rapid.SampledFrom([]string{"up:1", "up:2", "paused:1", "destroyed:1", "banana:1"}).Draw(t, "wish")
+				desired[i] = rapid.SampledFrom([]string{"up:1", "up:2", "paused:1", "destroyed:1", "banana:1"}).Draw(t, "state")
 				agents := ""
-				for n, w := range wishes {
+				for n, w := range desired {
 					agents += fmt.Sprintf(`a%d:%s,"command":["web"],"service":{"name":"web","address":"w:80"} `, n, w)
 				}
 				mustDeclare(t, p, p.revision+1, agents)
 			case event <= 2 && len(changes) > 0:
 				done(i%len(changes), rapid.SampledFrom([]string{"", "", "no"}).Draw(t, "problem"))
-			case event <= 5 && len(looks) > 0:
-				saw(i%len(looks), rapid.SampledFrom([]rune("yn?")).Draw(t, "answer"))
+			case event <= 5 && len(checks) > 0:
+				finishCheck(i%len(checks), rapid.SampledFrom([]rune("yn?")).Draw(t, "result"))
 			case event == 6 && i < len(p.sorted) && p.sorted[i].running && p.sorted[i].change == nil:
 				p.ProcessExited(p.sorted[i].name, "ended", 0, now)
 				forget(p.sorted[i].name)
@@ -260,14 +261,14 @@ func TestLook_Property(t *testing.T) {
 			for step(); len(changes) > 0; {
 				done(0, "")
 			}
-			for len(looks) > 0 {
-				saw(0, 'y')
+			for len(checks) > 0 {
+				finishCheck(0, 'y')
 			}
 		}
 		confirm()
-		for name, line := range p.report(now).Agents {
-			if a := p.agents[name]; a.desiredState != "" && (line.State != a.desiredState || line.Error != "" || a.wantRegistered != (a.desiredState == wire.Up)) {
-				t.Fatalf("in the end %s is %+v: %+v", name, line, a)
+		for name, entry := range p.report(now).Agents {
+			if a := p.agents[name]; a.desiredState != "" && (entry.State != a.desiredState || entry.Error != "" || a.wantRegistered != (a.desiredState == wire.Up)) {
+				t.Fatalf("%s converged to %+v: %+v", name, entry, a)
 			}
 		}
 	})

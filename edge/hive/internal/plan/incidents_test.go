@@ -37,7 +37,7 @@ func TestCrashes_AreCountedForTenMinutes(t *testing.T) {
 	s.crash()
 	s.runChecks("nn")
 	s.applyDue()
-	if got := s.entry(); got.Crashes != 2 || !strings.HasPrefix(got.LastExit, "health check failed: ill") {
+	if got := s.entry(); got.Crashes != 2 || !strings.HasPrefix(got.LastExit, "health check failed: unhealthy") {
 		t.Errorf("after failed checks: %+v", got.Observed)
 	}
 	s.restartFromDisk(t, webConfig)

@@ -109,11 +109,11 @@ func (w *world) startChanges() string {
 		w.running, w.commandRevision = &a.Action, a.DataRevision
 		switch {
 		case a.State == wire.Destroyed && w.data == w.seen && w.p.agents["a"].desiredState != wire.Destroyed:
-			return "it destroys the very agent that is declared"
+			return "the hive destroys the declared agent"
 		case a.State != wire.Destroyed && w.data == 0:
 			w.data = w.seen
 		case a.State != wire.Destroyed && w.data != w.seen && !w.lost:
-			return "it begins an agent on a former one's data"
+			return "the hive starts an agent on its predecessor's data"
 		}
 	}
 	return ""
@@ -124,46 +124,46 @@ func (w *world) inSync() bool {
 	return w.report.WantedRevision == w.revision && w.report.Agents["a"].State == w.state
 }
 
-// Whatever happens, in whatever order: an agent never gets the data of a former one of its name, no agent is destroyed that is declared, and in
-// the end what is declared is there.
-func TestPlan_FormerAgentIsDestroyedFirst(t *testing.T) {
+// For any sequence of events: an agent never gets its predecessor's data, the declared agent is
+// never destroyed, and the hive converges.
+func TestPlan_PredecessorIsDestroyedFirst(t *testing.T) {
 	const length = 8
 	tried := 0
 	var try func(string)
-	try = func(story string) {
+	try = func(sequence string) {
 		w := &world{p: newPlan()}
-		for i := range len(story) {
-			if !events[story[i]](w) {
+		for i := range len(sequence) {
+			if !events[sequence[i]](w) {
 				return
 			}
-			if wrong := w.startChanges(); wrong != "" {
-				t.Fatalf("%s: %s", story, wrong)
+			if violation := w.startChanges(); violation != "" {
+				t.Fatalf("%s: %s", sequence, violation)
 			}
 			if w.inSync() && w.state == wire.Up && w.data != w.number && !w.lost {
-				t.Fatalf("%s: in sync with the data of agent %d, declared is %d", story, w.data, w.number)
+				t.Fatalf("%s: in sync with the data of agent %d, declared is %d", sequence, w.data, w.number)
 			}
 		}
 		tried++
-		if len(story) < length {
+		if len(sequence) < length {
 			for e := range events {
-				if e == 'r' && strings.HasSuffix(story, "r") || e == 'x' && strings.HasSuffix(story, "x") {
-					continue // the same again
+				if e == 'r' && strings.HasSuffix(sequence, "r") || e == 'x' && strings.HasSuffix(sequence, "x") {
+					continue // repeating the event changes nothing
 				}
-				try(story + string(e))
+				try(sequence + string(e))
 			}
 		}
 		for range 4 {
 			for _, e := range "ser" {
 				events[byte(e)](w)
-				if wrong := w.startChanges(); wrong != "" {
-					t.Fatalf("%s, and then its end: %s", story, wrong)
+				if violation := w.startChanges(); violation != "" {
+					t.Fatalf("%s, while converging: %s", sequence, violation)
 				}
 			}
 		}
 		if w.state != "" && (!w.inSync() || !w.lost && w.state == wire.Up && w.data != w.number) {
-			t.Fatalf("%s: in the end %s is declared, number %d; reported is %v, data %d", story, w.state, w.number, w.report, w.data)
+			t.Fatalf("%s: no convergence: declared %s, number %d; report %v, data %d", sequence, w.state, w.number, w.report, w.data)
 		}
 	}
 	try("")
-	t.Logf("%d stories", tried)
+	t.Logf("%d sequences", tried)
 }

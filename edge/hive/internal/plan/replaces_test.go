@@ -22,7 +22,7 @@ func TestReplaces_NeverDestroysALiveAgent(t *testing.T) {
 			follow := func(d declaration) {
 				err := s.SetDeclaration(d.revision, replacing(d.replaces), start)
 				if did := s.applyDue(); err != nil || strings.Contains(did, "destroyed") {
-					t.Errorf("%s, by %s: revision %d does %q, %v", name, evidence, d.revision, did, err)
+					t.Errorf("%s, by %s: revision %d starts %q, %v", name, evidence, d.revision, did, err)
 				}
 			}
 			for _, d := range seen {
@@ -50,7 +50,7 @@ func TestReplaces_StoreOfAnOlderRelease(t *testing.T) {
 		s.Restore(Saved{Revision: revision, Record: string(replacing(20))})
 		s.Adopt("a", 3, start)
 		if err := s.SetCachedDeclaration(revision, replacing(20)); err != nil || s.applyDue() != offline {
-			t.Errorf("cached at %d: an offline start does not do %q, %v", revision, offline, err)
+			t.Errorf("cached at %d: an offline start does not apply %q, %v", revision, offline, err)
 		}
 		s.LoadLastReport(wire.Report{WantedRevision: revision, Agents: map[string]wire.ReportAgent{"a": {State: wire.Up}}})
 		if err := s.SetDeclaration(30, replacing(20), start); err != nil || s.agents["a"].goal() != wire.Up {
@@ -80,7 +80,7 @@ func TestReplaces_IsCheckedAgainstTheHistory(t *testing.T) {
 		}
 		p.Verify(p.NextUnverified(), c.past)
 		if got := startDue(p, start); got != c.want {
-			t.Errorf("%s: does %q, want %q", name, got, c.want)
+			t.Errorf("%s: starts %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"muster/wire"
 )
 
-// stagingScene drives the plan of a hive with the runner, for the agent "a".
-type stagingScene struct {
+// stagingScenario drives the plan of a hive with the runner, for the agent "a".
+type stagingScenario struct {
 	*Plan
 	t   *testing.T
 	now time.Time
@@ -20,7 +20,7 @@ func configWithFile(text string) string {
 	return `{"command":["x"],"files":{"f":{"text":"` + text + `"}}}`
 }
 
-func (s *stagingScene) declare(state wire.State, config string) {
+func (s *stagingScenario) declare(state wire.State, config string) {
 	s.t.Helper()
 	if err := s.SetDeclaration(s.revision+1, fmt.Appendf(nil, `{"agents":{"a":{"state":%q,"config":%s}}}`, state, config), start); err != nil {
 		s.t.Fatal(err)
@@ -28,7 +28,7 @@ func (s *stagingScene) declare(state wire.State, config string) {
 }
 
 // run completes the changes that are due, and returns the state and config of each.
-func (s *stagingScene) run() (changes []string) {
+func (s *stagingScenario) run() (changes []string) {
 	for _, act := range s.StartChanges(s.now) {
 		changes = append(changes, strings.TrimSpace(string(act.State)+" "+act.Config))
 		s.SetProcessInfo("a", act.State == wire.Up && act.Config != "", false)
@@ -38,7 +38,7 @@ func (s *stagingScene) run() (changes []string) {
 }
 
 // fetch completes the download that must be due.
-func (s *stagingScene) fetch(problem string) {
+func (s *stagingScenario) fetch(problem string) {
 	s.t.Helper()
 	start, _, _ := s.DueFetches(s.now)
 	if len(start) != 1 {
@@ -47,18 +47,18 @@ func (s *stagingScene) fetch(problem string) {
 	s.FinishFetch(start[0].Agent, problem, s.now)
 }
 
-func (s *stagingScene) expectChanges(want string) {
+func (s *stagingScenario) expectChanges(want string) {
 	s.t.Helper()
 	if got := strings.Join(s.run(), "; "); got != want {
 		s.t.Fatalf("changes %q, want %q", got, want)
 	}
 }
 
-func (s *stagingScene) reported() wire.ReportAgent { return s.report(s.now).Agents["a"] }
+func (s *stagingScenario) reported() wire.ReportAgent { return s.report(s.now).Agents["a"] }
 
-// runningV1 returns a scene whose agent runs configWithFile("v1").
-func runningV1(t *testing.T) *stagingScene {
-	s := &stagingScene{newPlan(), t, time.Unix(1e9, 0)}
+// runningV1 returns a scenario whose agent runs configWithFile("v1").
+func runningV1(t *testing.T) *stagingScenario {
+	s := &stagingScenario{newPlan(), t, time.Unix(1e9, 0)}
 	s.opts.HasRunner, s.opts.RunsConfigs = true, true
 	s.declare(wire.Up, configWithFile("v1"))
 	if s.run(); s.reported().State != wire.StateUnknown {

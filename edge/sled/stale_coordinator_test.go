@@ -37,11 +37,12 @@ func (w *simRack) storesOtherShares(b wire.Baseboard) bool {
 	return s.coordination != nil && s.coordination.shares != nil
 }
 
-// Members that have committed open no share sealed by a key that they were not told before. So once there is one, who has lost
-// its store gets no other share of the epoch: it would count, and could not be used.
-func TestOvertaken_NoShareAfterTheFirstCommit(t *testing.T) {
+// Committed members cannot learn a new exchange key. After the first commit, a member that has lost
+// its store must therefore get no share of the epoch: its ack would count, but its share would be
+// unusable.
+func TestStaleCoordinator_SendsNoShareAfterTheFirstCommit(t *testing.T) {
 	committed := []wire.Baseboard{board(2), board(3), board(4)}
-	for name, late := range map[string]bool{"committed before it asks": false, "committed while it prepares": true} {
+	for name, late := range map[string]bool{"committed before the probes": false, "committed during the prepares": true} {
 		t.Run(name, func(t *testing.T) {
 			runScenario(t, 5, func(t *testing.T, w *simRack) {
 				w.do(board(1), reconfigureRequest(1, nil, boards(5)...))
@@ -86,11 +87,11 @@ func TestOvertaken_NoShareAfterTheFirstCommit(t *testing.T) {
 	}
 }
 
-// The shares of all do not stay on the disk of a coordinator that missed its commit, whether its rack waits for it or has left
-// it out, and whether it was restarted or only cut off.
-func TestOvertaken_KeepsNoSharesOfOthers(t *testing.T) {
+// A coordinator that missed its commit erases the other members' shares, whether or not the rack
+// has removed it, and whether it was restarted or only disconnected.
+func TestStaleCoordinator_ErasesOtherMembersShares(t *testing.T) {
 	for name, x := range map[string]struct{ left, restarted bool }{
-		"cut off": {}, "restarted": {restarted: true}, "left out, cut off": {left: true}, "left out, restarted": {left: true, restarted: true},
+		"disconnected": {}, "restarted": {restarted: true}, "removed, disconnected": {left: true}, "removed, restarted": {left: true, restarted: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runScenario(t, 5, func(t *testing.T, w *simRack) {
@@ -111,22 +112,22 @@ func TestOvertaken_KeepsNoSharesOfOthers(t *testing.T) {
 				}
 				time.Sleep(2 * time.Minute)
 				if w.storesOtherShares(board(1)) {
-					t.Error("the shares of all are on its disk")
+					t.Error("the coordinator still stores the other members' shares")
 				}
 				// A sled commits when it is asked for its share. The next coordinator stops asking once it has enough shares.
 				committed, abandoned := !x.left || !x.restarted, x.left
 				if got := w.acked(board(1)); !(committed && got == "12345" || abandoned && got == string(wire.NotCoordinator)) {
-					t.Errorf("its status: %s", got)
+					t.Errorf("coordinator status: %s", got)
 				}
 			})
 		})
 	}
 }
 
-// An operator resets a rack by force while its coordinator is away. When that is back, nobody asks it for the rack any more,
-// and it binds no sled to it.
-func TestOvertaken_AfterAForcedReset(t *testing.T) {
-	for name, x := range map[string]struct{ restarted, linked bool }{"restarted": {restarted: true}, "cut off": {}, "only slow to hear": {linked: true}} {
+// An operator forces a reset while the coordinator is unreachable. When it returns, it is no longer
+// polled, and so prepares no sled.
+func TestStaleCoordinator_PreparesNoSledAfterAForcedReset(t *testing.T) {
+	for name, x := range map[string]struct{ restarted, linked bool }{"restarted": {restarted: true}, "disconnected": {}, "only slow": {linked: true}} {
 		t.Run(name, func(t *testing.T) {
 			runScenario(t, 4, func(t *testing.T, w *simRack) {
 				w.silence(true, board(4))
@@ -169,9 +170,9 @@ func TestOvertaken_AfterAForcedReset(t *testing.T) {
 	}
 }
 
-// The order to coordinate comes when its rack was reset, and so do questions after other racks and epochs: it binds nobody but
-// the sled that takes it.
-func TestOvertaken_ByALateOrder(t *testing.T) {
+// A reconfigure request arrives after its rack was reset, along with polls for other racks and
+// epochs. Only the sled that receives it joins the rack.
+func TestStaleCoordinator_LateReconfigurePreparesNoSled(t *testing.T) {
 	runScenario(t, 3, func(t *testing.T, w *simRack) {
 		for range 2 { // it was sent again
 			if _, err := dispatch(t.Context(), w.sleds[board(1)], "", reconfigureRequest(1, nil, boards(3)...)); err != nil {
@@ -179,14 +180,14 @@ func TestOvertaken_ByALateOrder(t *testing.T) {
 			}
 			for _, other := range []wire.SledEpoch{{RackID: "another", Epoch: 1}, {RackID: rack, Epoch: 2}} {
 				if _, err := dispatch(t.Context(), w.sleds[board(1)], "", other); code(err) != wire.NotCoordinator {
-					t.Errorf("asked for %+v: %v", other, err)
+					t.Errorf("poll for %+v: %v", other, err)
 				}
 			}
 			time.Sleep(time.Hour)
 		}
 		for _, b := range boards(3)[1:] {
 			if id := w.identity(b); id.RackID != nil {
-				t.Errorf("%v is bound to a rack that nobody asks for", b)
+				t.Errorf("%v is bound to a rack that is not polled", b)
 			}
 		}
 		w.startPolling(board(1), reconfigureRequest(1, nil, boards(3)...)) // it was not reset after all
@@ -196,11 +197,11 @@ func TestOvertaken_ByALateOrder(t *testing.T) {
 	})
 }
 
-// A question is held up on its way until its rack was reset. It binds nobody, also when another one that followed an answer was held up
-// with it.
-func TestOvertaken_ByALateQuestion(t *testing.T) {
+// Polls are delayed until their rack has been reset. They cause no prepare, even if one of them
+// echoes the timestamp of an earlier reply.
+func TestStaleCoordinator_LatePollPreparesNoSled(t *testing.T) {
 	runScenario(t, 3, func(t *testing.T, w *simRack) {
-		ask := func(of wire.SledEpoch) int64 {
+		poll := func(of wire.SledEpoch) int64 {
 			answer, err := dispatch(t.Context(), w.sleds[board(1)], "", of)
 			if err != nil {
 				t.Fatal(err)
@@ -210,31 +211,31 @@ func TestOvertaken_ByALateQuestion(t *testing.T) {
 		if _, err := dispatch(t.Context(), w.sleds[board(1)], "", reconfigureRequest(1, nil, boards(3)...)); err != nil {
 			t.Fatal(err)
 		}
-		question := wire.SledEpoch{RackID: rack, Epoch: 1}
-		held := question
-		held.Answered = ask(question)
+		current := wire.SledEpoch{RackID: rack, Epoch: 1}
+		held := current
+		held.Answered = poll(current)
 		time.Sleep(pollValidity)
-		ask(question)
-		ask(held)
+		poll(current)
+		poll(held)
 		time.Sleep(time.Hour)
 		for _, b := range boards(3)[1:] {
 			if id := w.identity(b); id.RackID != nil {
-				t.Errorf("%v is bound to a rack that nobody asks for", b)
+				t.Errorf("%v is bound to a rack that is not polled", b)
 			}
 		}
-		question.Answered = ask(question)
-		if again := ask(question); again != 0 {
-			t.Error("who has just heard an answer is to ask once more")
+		current.Answered = poll(current)
+		if again := poll(current); again != 0 {
+			t.Error("a poll with a recent timestamp is asked to repeat")
 		}
 		synctest.Wait()
 		if id := w.identity(board(2)); id.RackID == nil {
-			t.Error("who has just heard an answer asks in vain")
+			t.Error("a poll with a recent timestamp does not resume the distribution")
 		}
 	})
 }
 
-// A restarted coordinator knows neither keys nor acks. It finds one that was wiped all the same.
-func TestSpread_RestartedMeetsOneThatWasWiped(t *testing.T) {
+// A restarted coordinator knows neither keys nor acks. It still detects a member that was wiped.
+func TestDistribution_RestartedCoordinatorDetectsAWipedMember(t *testing.T) {
 	has := func(b wire.Baseboard) wire.Identity {
 		id := identityOf(b)
 		id.RackID, id.PreparedEpoch = ptr(rack), ptr(uint64(1))
@@ -247,20 +248,19 @@ func TestSpread_RestartedMeetsOneThatWasWiped(t *testing.T) {
 	p.onIdentity(board(3), identityOf(board(3)))
 	expect(t, p, 0, "1:123 2:123")
 	p.onAck(board(1), p.keysVersion)
-	// The other one is committed before it hears of the new key.
+	// Sled 2 commits before it receives the new key.
 	p.onFailure(step{member: board(2), attempt: 2, keysVersion: p.keysVersion}, errEpochConflict(1), start)
 	expect(t, p, time.Second, "2?")
 	id := has(board(2))
 	id.CommittedEpoch = ptr(uint64(1))
 	p.onIdentity(board(2), id)
 	if !p.committed || p.superseded || !p.nextRetry().IsZero() {
-		t.Errorf("settled %v, over %v, next %v", p.committed, p.superseded, p.nextRetry())
+		t.Errorf("committed %v, superseded %v, next %v", p.committed, p.superseded, p.nextRetry())
 	}
 	expect(t, p, time.Hour, "")
 }
 
-// While nobody asks for the epoch, members are asked only who they are.
-func TestSpread_Unwanted(t *testing.T) {
+func TestDistribution_OnlyProbesUnlessPolled(t *testing.T) {
 	p := newTestDistribution(3)
 	p.polled = false
 	expect(t, p, 0, "2? 3?")

@@ -12,31 +12,32 @@ import (
 	"muster/wire"
 )
 
-// Three sleds, whose control plane orders an epoch, asks for it, gives up and resets the rack by force. The coordinator is away from
-// any step on to any other, stands still or is only slow to hear, and some lose their stores. In the end nobody belongs to the rack
-// but the one that was away, and a new rack takes the others. What is sent to it meanwhile is lost, or too old when it comes: the
-// runtime sees to that. An order comes late all the same.
-func TestOrder_TheCoordinatorIsAwayAtAnyStep(t *testing.T) {
+// The control plane requests an epoch on three sleds, polls it, gives up and forces a reset. The
+// coordinator is unreachable between any two steps, and a member may lose its store. Afterwards
+// only the coordinator may still belong to the rack, and a new rack can take all three. Requests to
+// the unreachable coordinator are lost, or the runtime drops them as expired, except that the
+// reconfigure request arrives late.
+func TestForcedReset_CoordinatorIsUnreachableAtAnyStep(t *testing.T) {
 	const steps = 6
 	for leaves := range steps {
 		for back := leaves + 1; back <= steps; back++ {
 			for _, wiped := range []int{0, 2} {
 				t.Run(fmt.Sprintf("from %d to %d, %d lost", leaves, back, wiped), func(t *testing.T) {
-					runScenario(t, 3, func(t *testing.T, w *simRack) { awayFrom(t, w, leaves, back, wiped) })
+					runScenario(t, 3, func(t *testing.T, w *simRack) { runWithOutage(t, w, leaves, back, wiped) })
 				})
 			}
 		}
 	}
 }
 
-// awayFrom runs the scenario with the coordinator unreachable from step leaves until step back.
-func awayFrom(t *testing.T, w *simRack, leaves, back, wiped int) {
+// runWithOutage runs the scenario with the coordinator unreachable from step leaves until step back.
+func runWithOutage(t *testing.T, w *simRack, leaves, back, wiped int) {
 	var gone atomic.Bool
 	var late []quorum.Reconfigure
 	o := reconfigureRequest(1, nil, boards(3)...)
 	one := w.sleds[board(1)]
 	direct := one.request
-	one.request = func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error { // it hears and says nothing
+	one.request = func(ctx context.Context, to wire.Baseboard, op string, body, reply any) error { // its own requests are lost too
 		if gone.Load() {
 			<-ctx.Done()
 			return runtime.ErrSilent
@@ -56,14 +57,14 @@ func awayFrom(t *testing.T, w *simRack, leaves, back, wiped int) {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	forget := wire.SledForget{RackID: rack}
+	reset := wire.SledForget{RackID: rack}
 	plan := []func(){
 		func() { send(o) },
 		func() { send(wire.SledEpoch{RackID: rack, Epoch: 1}) },
 		func() { send(wire.SledEpoch{RackID: rack, Epoch: 1}) },
-		func() { send(forget); time.Sleep(identityTimeout) }, // silent, or not
-		func() { w.do(board(2), forget); w.do(board(3), forget) },
-		func() { w.do(board(2), forget); w.do(board(3), forget) },
+		func() { send(reset); time.Sleep(identityTimeout) }, // the coordinator may or may not reply
+		func() { w.do(board(2), reset); w.do(board(3), reset) },
+		func() { w.do(board(2), reset); w.do(board(3), reset) },
 	}
 	for step := 0; step <= len(plan); step++ {
 		if step == leaves {
@@ -88,7 +89,7 @@ func awayFrom(t *testing.T, w *simRack, leaves, back, wiped int) {
 			t.Fatalf("%v belongs to the rack that was reset", b)
 		}
 	}
-	w.do(board(1), forget) // as problems advise
+	w.do(board(1), reset) // as the rack's problems tell the operator to
 	w.do(board(2), quorum.Reconfigure{RackID: "anew", Epoch: 2, Threshold: 2, Members: boards(3)})
 	if got := w.acked(board(2)); got != "123" {
 		t.Errorf("the new rack has acks of %s", got)
