@@ -13,15 +13,14 @@ import (
 // errNotRenewal aborts the fast path of announce when a full registration is needed.
 var errNotRenewal = errors.New("not a plain renewal")
 
-// announce creates, renews or ends the lease that makes an agent (a workload) on a hive (a managed
-// host) a backend of a service. The backend is named <hive>-<agent>. A lease is a registration that
-// expires unless it is renewed, and its token proves who holds it.
+// announce creates, renews or ends the lease that makes an agent on a hive a backend of a service.
+// The backend is named <hive>-<agent>.
 //
 // NATS permissions on the request subject authenticate the hive, so the lease token is derived from
-// the names in the subject (r.IDs) instead of being a secret. A restarted hive therefore has the
-// same token. The token joins the hive and agent names with a dot, which names cannot contain, so
-// hive "a-b" with agent "c" and hive "a" with agent "b-c" get different tokens although their
-// backend names collide.
+// the names in the subject instead of being a secret. A restarted hive therefore has the same
+// token. The token joins the hive and agent names with a dot, which names cannot contain, so hive
+// "a-b" with agent "c" and hive "a" with agent "b-c" get different tokens although their backend
+// names collide.
 func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announce]) (any, error) {
 	hive, service, agent := r.IDs[0], r.IDs[1], r.IDs[2]
 	name, token := hive+"-"+agent, hive+"."+agent
@@ -38,7 +37,7 @@ func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announc
 		return nil, err
 	}
 	// The fast path below requires that the service's backends come from leases, not from another
-	// source such as DNS. recordView returns the in-memory copy of the service's record.
+	// source such as DNS.
 	usesLeases := f.recordView(service).kind() == wire.SourceLeases
 	// Fast path: renewing an unchanged lease does not read the service record from NATS.
 	lease, err := f.updateLease(ctx, service, name, r.Origin, func(l *machine.Lease, expired bool) (bool, error) {

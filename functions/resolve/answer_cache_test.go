@@ -34,8 +34,8 @@ func setBack(t time.Time, seconds uint64) time.Time {
 	return t
 }
 
-// A lookup is answered from what was judged a moment ago only while that is what it would be judged now.
-func TestJudged_IsWhatJudgeSays(t *testing.T) {
+// A cached answer is reused only while it equals what Evaluate would return.
+func TestAnswerCache_MatchesEvaluate(t *testing.T) {
 	now := time.Now()
 	v := leasedView(now, "a")
 	f := &function{}
@@ -44,7 +44,7 @@ func TestJudged_IsWhatJudgeSays(t *testing.T) {
 		t.Fatal(err)
 	}
 	if again, err := f.answerFor(v, machine.Staleness{}, now.Add(999*time.Microsecond)); err != nil || again != first {
-		t.Errorf("within a millisecond it was judged again, %v", err)
+		t.Errorf("the answer was recomputed within a millisecond, %v", err)
 	}
 	other := v
 	other.leases = leasedView(now, "a", "b").leases
@@ -53,10 +53,10 @@ func TestJudged_IsWhatJudgeSays(t *testing.T) {
 		d   machine.Staleness
 		now time.Time
 	}{
-		"a millisecond on":                       {v, machine.Staleness{}, now.Add(time.Millisecond)},
-		"a clock set back by as much as goes by": {v, machine.Staleness{}, setBack(now.Add(10*time.Second), 10)},
-		"another lease":                          {other, machine.Staleness{}, now},
-		"a doubt":                                {v, machine.Staleness{Why: errors.New("cut off"), Since: now.Add(-time.Second)}, now},
+		"a millisecond later":                     {v, machine.Staleness{}, now.Add(time.Millisecond)},
+		"wall clock set back by the elapsed time": {v, machine.Staleness{}, setBack(now.Add(10*time.Second), 10)},
+		"another lease":                           {other, machine.Staleness{}, now},
+		"a stale view":                            {v, machine.Staleness{Why: errors.New("cut off"), Since: now.Add(-time.Second)}, now},
 	} {
 		f := &function{}
 		if _, err := f.answerFor(v, machine.Staleness{}, now); err != nil {
@@ -65,7 +65,7 @@ func TestJudged_IsWhatJudgeSays(t *testing.T) {
 		want, wantErr := machine.Evaluate(c.v.snapshot(), c.d, c.now)
 		got, err := f.answerFor(c.v, c.d, c.now)
 		if err != nil || wantErr != nil || string(got.json) != string(want.AppendJSON(nil)) {
-			t.Errorf("%s: %s, %v; judge says %s, %v", name, got.json, err, want.AppendJSON(nil), wantErr)
+			t.Errorf("%s: %s, %v; Evaluate returns %s, %v", name, got.json, err, want.AppendJSON(nil), wantErr)
 		}
 	}
 }

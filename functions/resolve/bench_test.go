@@ -10,8 +10,8 @@ import (
 	"muster/wire"
 )
 
-// BenchmarkJudge is what a lookup costs that no other one has just asked for.
-func BenchmarkJudge(b *testing.B) {
+// BenchmarkEvaluate measures a lookup that misses the answer cache.
+func BenchmarkEvaluate(b *testing.B) {
 	now := time.Now()
 	var names []string
 	for i := range 10 {

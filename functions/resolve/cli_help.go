@@ -3,8 +3,7 @@ package resolve
 import "muster/runtime/spec"
 
 // flagHelp maps the JSON fields of request bodies to the help text of the command-line flags that
-// are generated from them. The requests are those of service discovery, in which a backend is one
-// address of a service, and a lease is a backend's registration, which expires unless renewed.
+// are generated from them.
 var flagHelp = map[string]string{
 	"max_age": "Fail if the answer is older than this duration, such as 5s.",
 	"dns":     "Take the backends from the SRV records of a name.",

@@ -5,8 +5,7 @@ import (
 	"muster/runtime/store"
 )
 
-// recordCodec defines how package store creates, decodes, encodes and clones service records, which
-// hold the definition of each service in Muster's service discovery.
+// recordCodec defines how package store creates, decodes, encodes and clones service records.
 var recordCodec = store.Codec[*machine.Record]{
 	New:    func() *machine.Record { return &machine.Record{} },
 	Decode: machine.DecodeRecord,
@@ -14,10 +13,10 @@ var recordCodec = store.Codec[*machine.Record]{
 	Clone:  func(r *machine.Record) *machine.Record { c := *r; return &c },
 }
 
-// leaseCodec does the same for the leases of registered backends (instances of a service). It sets
-// Alone, which disables the batching of concurrent updates to one key. With batching, all callers
-// would receive the batch's final document, so one backend could receive the token that proves
-// another backend's ownership of the lease.
+// leaseCodec does the same for the leases of registered backends. It sets Alone, which disables the
+// batching of concurrent updates to one key. With batching, all callers would receive the batch's
+// final document, so one backend could receive the token that proves another backend's ownership of
+// the lease.
 var leaseCodec = store.Codec[*machine.Lease]{
 	New:    func() *machine.Lease { return &machine.Lease{} },
 	Decode: machine.DecodeLease,

@@ -12,8 +12,9 @@ import (
 	"muster/wire"
 )
 
-// A word that leases are open takes no less than the largest renewal: where that finds no room, neither does the word.
-func TestOpen_AWordTakesAsMuchAsARenewal(t *testing.T) {
+// A probe needs at least as much space as the largest renewal, so a bucket that rejects the renewal
+// also rejects the probe.
+func TestProbe_IsAsLargeAsTheLargestRenewal(t *testing.T) {
 	now, name := time.Now(), strings.Repeat("n", 64)
 	l := &machine.Lease{
 		Address: strings.Repeat("a", 253) + ":65535", Lease: name, TTL: (machine.MaxTTL - 1).String(), ExpiresAt: now.Add(123456789), Under: math.MaxUint64,
@@ -31,15 +32,15 @@ func TestOpen_AWordTakesAsMuchAsARenewal(t *testing.T) {
 	for _, key := range []string{name + "." + name, from.MemoKey} {
 		r, err := memory.Last(t.Context(), key)
 		if err != nil || r.Absent() {
-			t.Fatalf("%s is not there: %v", key, err)
+			t.Fatalf("%s is missing: %v", key, err)
 		}
 		size += len(wire.KeySubject(wire.BucketBackends, key)) + len(r.Value) + 300 // headers, and what the server adds
 		for name, values := range r.Header {
 			size += len(name) + len(values[0])
 		}
 	}
-	k, _ := machine.NewExpirer(now, 0).Reconcile(machine.Leases{All: slices.Values([]machine.Item[*machine.Lease]{{Key: "a.b", Value: l, Stored: now}}), Now: now})
-	if word := k.NextProbe(nil, now, now); size > len(word.Value) {
-		t.Errorf("a renewal takes up to %d bytes, a word %d", size, len(word.Value))
+	e, _ := machine.NewExpirer(now, 0).Reconcile(machine.Leases{All: slices.Values([]machine.Item[*machine.Lease]{{Key: "a.b", Value: l, Stored: now}}), Now: now})
+	if probe := e.NextProbe(nil, now, now); size > len(probe.Value) {
+		t.Errorf("a renewal takes up to %d bytes, a probe %d", size, len(probe.Value))
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"muster/wire"
 )
 
-// checkDeclared fails if user is a hive (a managed host) or a sled that runs one, and the hive's
-// declaration does not make the agent a backend of the service. One compromised host can then not
-// attract the traffic of other services. Without Deps.Wanted it allows everything.
+// checkDeclared fails if user is a hive or a sled that runs one, and the hive's declaration does
+// not make the agent a backend of the service. One compromised host can then not attract the
+// traffic of other services. Without Deps.Wanted it allows everything.
 func (f *function) checkDeclared(ctx context.Context, user, hive, agent, service string) error {
 	if kind, _, _ := strings.Cut(user, "."); f.Wanted == nil || kind != wire.Hive && kind != wire.Sled {
 		return nil

@@ -13,10 +13,9 @@ import (
 	"muster/wire"
 )
 
-// This file connects the built-in DNS server (package zone) to this replica's in-memory copy of the
-// service discovery data. A service exists if it has a record (a stored definition) or leases
-// (registrations of its backends). DNS ignores letter case but service names do not, so one DNS
-// name can match several services.
+// This file connects the built-in DNS server (package zone) to this replica's in-memory copies of
+// the buckets. A service exists if it has a record or leases. DNS ignores letter case but service
+// names do not, so one DNS name can match several services.
 
 // A DNS query for a service that is not in memory causes a read from the JetStream leader. DNS
 // clients are not authenticated, so the duration and concurrency of these reads are limited.
@@ -62,14 +61,12 @@ func (f *function) updateCaseIndex(service string) {
 // name in lower case is lower, or nil if there is no such service. If it cannot determine that, it
 // returns one result with an error.
 func (f *function) lookupIgnoringCase(lower string, now time.Time) (all []zone.Found) {
-	// stale.Why is not nil if the in-memory data may be out of date, so that a service's absence
-	// from it proves nothing; "" says that the service's kind is unknown. Check this before reading
-	// the data. Otherwise a reload could finish in between, and outdated data would pass as
-	// current.
+	// A service's absence from stale data proves nothing. Check the staleness before reading the
+	// data. Otherwise a reload could finish in between, and outdated data would pass as current.
 	stale := f.staleness("", now)
 	for _, service := range append([]string{lower}, f.caseIndex.get(lower)...) {
 		if s, staleness := f.observe(service, now); s.exists() {
-			a, err := machine.Evaluate(s.snapshot(), staleness, now) // Judge computes the answer: the backends and their freshness.
+			a, err := machine.Evaluate(s.snapshot(), staleness, now)
 			all = append(all, zone.Found{Service: service, Answer: a, Err: err})
 		}
 	}
@@ -96,7 +93,7 @@ func (f *function) lookupAtLeader(service string, now time.Time) zone.Found {
 	ctx, cancel := context.WithTimeout(context.Background(), uncachedTimeout)
 	defer cancel()
 	result := make(chan zone.Found, 1)
-	// The zero Doubt means "not out of date", and the maximum age -1 accepts an answer of any age.
+	// The maximum age -1 accepts an answer of any age.
 	f.lookupUncached(ctx, view{service: service}, machine.Staleness{}, now, -1, func(reply any, err error) {
 		found := zone.Found{Service: service, Err: err}
 		if err == nil {

@@ -12,14 +12,10 @@ import (
 	"muster/wire"
 )
 
-// This file holds the request handlers of service discovery that change services and leases. A
-// service's record (in f.records) names the source of its backends, such as DNS. For the source
-// "leases", each backend registers under its own key, <service>.<backend>, and must renew that
-// lease before its TTL runs out. A token (the field Lease) identifies the holder of a lease.
-//
-// f.leaseStore updates leases with compare-and-set, and f.leaseLog is raw access to their KV
-// bucket. r.IDs holds the names from the request subject. A store.Origin identifies a request, so
-// that a caller's retries are idempotent; the zero Origin opts out of that.
+// This file holds the request handlers that change services and leases. A service's record names
+// the source of its backends, such as DNS. For the source "leases", each backend registers under
+// its own key, <service>.<backend>, and must renew that lease before its TTL runs out. A token (the
+// field Lease) identifies the holder of a lease.
 
 // define sets the source of a service. A source that can never yield a reachable backend, such as
 // one with the address 0.0.0.0, is rejected unless the service already has exactly that source.
@@ -41,17 +37,16 @@ func (f *function) define(ctx context.Context, r *runtime.Request[wire.Source]) 
 	return wire.ServiceDefined{Service: service, Revision: doc.Revision}, nil
 }
 
-// setSource sets the source in a service record. For a lease source it also fills in the answer
-// (the list of backends), provided that this process's in-memory copy of the leases is current. If
-// the answer were left to the background write that follows, that write would change the record's
-// revision, and repeating the same define would return a different one.
+// setSource sets the source in a service record. For a lease source it also fills in the answer,
+// provided that this process's in-memory copy of the leases is current. If the answer were left to
+// the background write that follows, that write would change the record's revision, and repeating
+// the same define would return a different one.
 func (f *function) setSource(doc *machine.Record, service string, s *wire.Source, now time.Time) (changed bool) {
 	if !doc.Define(s, now) {
 		return false
 	}
-	// Why is the reason why the in-memory leases are stale; nil if they are current.
 	if s.Leases != nil && f.staleness(wire.SourceLeases, now).Why == nil {
-		doc.Leased(toMachineItems(f.backends.Group(service)), now) // saves the service's leases as the answer
+		doc.Leased(toMachineItems(f.backends.Group(service)), now)
 	}
 	return true
 }
@@ -196,8 +191,8 @@ func (f *function) grant(ctx context.Context, service, name string, from store.O
 		if currentToken != "" && expired || !l.Register(currentToken, newToken, r.Address, ttl, time.Now()) {
 			return false, l.ErrExpired(service, name, expired)
 		}
-		// Under is the service record's revision at registration. remove spares the lease if Under
-		// is above the revision at which remove cleared the record.
+		// remove spares the lease if Under is above the revision at which remove cleared the
+		// record.
 		l.Under = recordRevision
 		return true, nil
 	})
@@ -312,8 +307,8 @@ func (f *function) updateLease(ctx context.Context, service, name string, from s
 
 // isExpired reports whether the lease at the given key and revision has expired, although the key
 // still exists. It returns false if that revision is not in this process's in-memory copy of the
-// leases. latestProbe is the last of the periodic test writes to the lease bucket. A lease expires
-// only if a test write succeeded at or after its deadline, so that a NATS outage expires no leases.
+// leases. A lease expires only if a probe was stored at or after its deadline, so that a NATS
+// outage expires no leases.
 func (f *function) isExpired(key string, revision uint64, now time.Time) bool {
 	l, ok := f.backends.Get(key)
 	return ok && f.latestProbe.Load().Expired(toMachineItem(l), revision, now)

@@ -15,11 +15,10 @@ import (
 )
 
 // This file runs the background task that ends expired leases; [machine.Expirer] makes the
-// decisions. A lease registers one backend of a service for service discovery, and must not expire
-// during an outage that prevents its renewal. Replicas (Muster's server processes) therefore write
-// a periodic probe to the key [wire.KeyOpen] in the lease bucket (f.leaseLog). A stored probe shows
-// that a renewal could have been stored too, so a replica ends a lease only once a probe was stored
-// at or after the lease's deadline. Every write is a compare-and-set on the revision in Follows.
+// decisions. A lease must not expire during an outage that prevents its renewal. Replicas therefore
+// write a periodic probe to the key [wire.KeyOpen] in the lease bucket. A stored probe shows that a
+// renewal could have been stored too, so a replica ends a lease only once a probe was stored at or
+// after the lease's deadline. Every write is a compare-and-set.
 
 const (
 	minCheckInterval   = 5 * time.Millisecond // shortest wait between two checks of the leases
@@ -34,8 +33,8 @@ func (f *function) onProbe(r store.Revision, stored time.Time) {
 		return
 	}
 	last := f.latestProbe.Load()
-	probe, err := last.Observe(r, stored) // Hear decodes r.
-	if probe == last {                    // r is a redelivery or a delete marker.
+	probe, err := last.Observe(r, stored)
+	if probe == last { // r is a redelivery or a delete marker.
 		return
 	}
 	if err != nil {
@@ -46,18 +45,16 @@ func (f *function) onProbe(r store.Revision, stored time.Time) {
 
 // runLeaseExpiry writes probes and ends expired leases until ctx is canceled.
 func (f *function) runLeaseExpiry(ctx context.Context) {
-	k := machine.NewExpirer(f.started, rand.Float64()) // the random number staggers the replicas' writes
+	e := machine.NewExpirer(f.started, rand.Float64()) // the random number staggers the replicas' writes
 	for {
 		now := time.Now()
-		_, staleErr := f.backends.Stale(now) // non-nil if the in-memory leases may be out of date
-		// Look decides which leases to end and whether to write a probe. Resolves is true on the
-		// replica that is elected to query DNS, which acts before the other replicas.
-		next, chores := k.Reconcile(machine.Leases{All: f.allLeases, Blind: staleErr != nil, Told: f.latestProbe.Load(), Resolves: f.changed.Load() != nil, Now: now})
-		k = next
-		f.endLeases(ctx, chores.End)
-		wait := max(time.Until(chores.Next), minCheckInterval)
-		if chores.Tell { // A probe is due.
-			k, wait = f.writeProbe(ctx, k, now)
+		_, staleErr := f.backends.Stale(now)
+		next, actions := e.Reconcile(machine.Leases{All: f.allLeases, Blind: staleErr != nil, Told: f.latestProbe.Load(), Resolves: f.changed.Load() != nil, Now: now})
+		e = next
+		f.endLeases(ctx, actions.End)
+		wait := max(time.Until(actions.Next), minCheckInterval)
+		if actions.Tell {
+			e, wait = f.writeProbe(ctx, e, now)
 		}
 		if !ctxtime.Sleep(ctx, wait) {
 			return
@@ -76,18 +73,18 @@ func (f *function) allLeases(yield func(machine.Item[*machine.Lease]) bool) {
 	}
 }
 
-// writeProbe writes a probe. It returns the Keeper's next state and the time to wait before the
+// writeProbe writes a probe. It returns the Expirer's next state and the time to wait before the
 // next check, which is [machine.ProbeRetry] if the probe must be retried.
-func (f *function) writeProbe(ctx context.Context, k machine.Expirer, now time.Time) (machine.Expirer, time.Duration) {
+func (f *function) writeProbe(ctx context.Context, e machine.Expirer, now time.Time) (machine.Expirer, time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, expiryWriteTimeout)
 	defer cancel()
 	last := f.latestProbe.Load()
-	// Word builds the probe. The bucket's Now is the time on the NATS server's clock.
-	probe := k.NextProbe(last, now, f.Bus.Bucket(runtime.Backends).Now())
+	// The bucket's Now is the time on the NATS server's clock.
+	probe := e.NextProbe(last, now, f.Bus.Bucket(runtime.Backends).Now())
 	if probe.Unsure { // No probe is known, or the last write failed, so read the key's revision first.
 		rev, err := f.leaseLog.Last(ctx, wire.KeyOpen)
 		if err != nil || !rev.Absent() && rev.Revision != probe.Follows {
-			return k, machine.ProbeRetry // Retry after the watch has delivered the newer probe.
+			return e, machine.ProbeRetry // Retry after the watch has delivered the newer probe.
 		}
 		probe.Follows = rev.Revision
 	}
@@ -95,16 +92,16 @@ func (f *function) writeProbe(ctx context.Context, k machine.Expirer, now time.T
 	// which rejects renewals, therefore rejects the probe too.
 	revision, err := f.leaseLog.Write(ctx, []store.Entry{{Key: wire.KeyOpen, Value: probe.Value, Follows: probe.Follows, Beside: true}})
 	if err != nil {
-		return k.Wrote(probe, classifyProbeError(err)), machine.ProbeRetry
+		return e.Wrote(probe, classifyProbeError(err)), machine.ProbeRetry
 	}
 	// Use the new probe immediately, unless the watch has already delivered a newer one.
-	f.latestProbe.CompareAndSwap(last, probe.Stored(revision))   // Told converts a written probe to an observed one
-	return k.Wrote(probe, machine.ProbeStored), minCheckInterval // Taken: the probe was stored
+	f.latestProbe.CompareAndSwap(last, probe.Stored(revision))
+	return e.Wrote(probe, machine.ProbeStored), minCheckInterval
 }
 
-// classifyProbeError classifies a failed probe write: Overtaken for a lost race or a missing reply,
-// TooLarge for a probe above the value size limit, and Refused for any other error. Only Refused
-// counts as an outage.
+// classifyProbeError classifies a failed probe write: ProbeConflict for a lost race or a missing
+// reply, ProbeTooLarge for a probe above the value size limit, and ProbeRefused for any other
+// error. Only ProbeRefused counts as an outage.
 func classifyProbeError(err error) machine.ProbeResult {
 	switch _, conflict := errors.AsType[*store.Conflict](err); {
 	case conflict, errors.Is(err, store.ErrUnacknowledged):

@@ -15,11 +15,10 @@ import (
 // a page to what fits into one NATS message.
 const maxLineSize = 256
 
-// list handles the "services" operation of service discovery. It returns one page of services,
-// sorted by name, each with the source of its backends (DNS, a static list or leases), its status
-// and its number of backends. It reads only f.services and f.backends, this replica's in-memory
-// copies of two buckets, in which keys are grouped by service name. Names that start with "_" are
-// internal keys, and are left out.
+// list handles resolve.services. It returns one page of services, sorted by name, each with its
+// source, its status and its number of backends. It reads only f.services and f.backends, this
+// replica's in-memory copies of two buckets, in which keys are grouped by service name. Names that
+// start with "_" are internal keys, and are left out.
 func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, error) {
 	limit, err := runtime.CheckPage(r.Body, 1) // 1: the cursor is a single name
 	if err != nil {
@@ -27,7 +26,7 @@ func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, 
 	}
 	now := time.Now()
 	if !f.services.Synced() || !f.backends.Synced() {
-		cause := f.staleness("", now).Why // why a copy is out of date; "" checks both copies
+		cause := f.staleness("", now).Why // "" checks both copies
 		return nil, wire.Errorf(wire.Unavailable, "services have not been loaded from NATS yet").With("reason", unavailableReason(cause)).Because(cause)
 	}
 	names := append(f.services.Groups(), f.backends.Groups()...)
@@ -35,7 +34,7 @@ func (f *function) list(_ context.Context, r *runtime.Request[wire.Page]) (any, 
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
 		return !f.currentView(name).exists() || strings.HasPrefix(name, "_")
 	})
-	// The lines of a stale list say that they are stale. An empty one could not.
+	// Each line of a stale list is marked as stale, but an empty list has no line to mark.
 	if cause := f.staleness("", now).Why; cause != nil && len(names) == 0 {
 		return nil, wire.Errorf(wire.Unavailable, "the list of services is out of date").With("reason", unavailableReason(cause)).Because(cause)
 	}

@@ -7,5 +7,5 @@ import (
 	"muster/runtime/natstest"
 )
 
-// Every goroutine of ours that a test started is gone at the end.
+// TestMain fails the run if a test leaks a goroutine.
 func TestMain(m *testing.M) { os.Exit(natstest.Main(m)) }

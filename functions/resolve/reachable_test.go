@@ -12,7 +12,7 @@ import (
 	"muster/wire"
 )
 
-func TestAddress_ThatNoClientCanUseIsRefusedAndNothingChanges(t *testing.T) {
+func TestAddress_UnusableIsRejectedWithoutAChange(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		bus, _ := serve(t, natstest.Start(t).URL())
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -42,8 +42,9 @@ func TestAddress_ThatNoClientCanUseIsRefusedAndNothingChanges(t *testing.T) {
 	})
 }
 
-// What an older release took is served and renewed, and its definition repeated.
-func TestAddress_ThatIsStoredGoesOn(t *testing.T) {
+// An unusable address that an older release accepted is still served and renewed, and its
+// definition can be repeated.
+func TestAddress_StoredUnusableAddressKeepsWorking(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		bus, _ := serve(t, s.URL())
@@ -77,7 +78,7 @@ func TestAddress_ThatIsStoredGoesOn(t *testing.T) {
 		})
 		err = bus.Ask(t.Context(), wire.Subject(wire.Resolve, "register", "web", "old"), wire.Register{Address: "[::]:8080", Lease: "l1"}, nil)
 		if wire.AsError(err).Code != wire.InvalidRequest {
-			t.Errorf("the lease with another address of that kind: %v", err)
+			t.Errorf("changing the lease to another unusable address: %v", err)
 		}
 	})
 }

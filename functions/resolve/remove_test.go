@@ -32,8 +32,8 @@ func (b *racingLog) Write(ctx context.Context, entries []store.Entry) (uint64, e
 	return b.Log.Write(ctx, entries)
 }
 
-// A remove takes the leases that were there, also those renewed while it works. A backend that registered anew meanwhile was
-// told that it is registered, and is.
+// remove deletes the existing leases, including those that are renewed while it runs. A backend
+// that registers again in the meantime gets a success reply, so its lease is kept.
 func TestRemove_WhileBackendsWrite(t *testing.T) {
 	memory := store.NewMemory(wire.BucketBackends)
 	log := &racingLog{Log: memory, keys: []string{"web.a", "web.renewed", "web.restarted"}}
@@ -68,19 +68,20 @@ func TestRemove_WhileBackendsWrite(t *testing.T) {
 	}
 }
 
-// A remove that ended before all leases were gone is taken up by its retry. Those left are renewed all the while, which is no
-// registration: they go. Whoever has registered since stays, be it with a lease that he had.
-func TestRemove_TakenUpByItsRetry(t *testing.T) {
+// A retry finishes a remove that was interrupted before all leases were deleted. It deletes leases
+// that were only renewed in between, and keeps those that were registered since, even with an
+// existing token.
+func TestRemove_RetryFinishesAnInterruptedRemove(t *testing.T) {
 	for name, c := range map[string]struct {
-		since []string // who has registered since the first attempt
+		since []string // backends that registered after the first attempt
 		hand  func(records *store.Memory)
 		left  string
 	}{
-		"nobody registered since":               {},
-		"one did":                               {since: []string{"web.new"}, left: "web.new"},
-		"one of those that were left did":       {since: []string{"web.c"}, left: "web.c"},
-		"none did, and the record was purged":   {hand: func(m *store.Memory) { m.Delete("web", true) }},
-		"one did, and the record was made junk": {since: []string{"web.new"}, hand: func(m *store.Memory) { m.Put("web", []byte("{")) }, left: "web.new"},
+		"no registration since":            {},
+		"a new backend registered":         {since: []string{"web.new"}, left: "web.new"},
+		"a remaining backend registered":   {since: []string{"web.c"}, left: "web.c"},
+		"no registration, record purged":   {hand: func(m *store.Memory) { m.Delete("web", true) }},
+		"one registration, record corrupt": {since: []string{"web.new"}, hand: func(m *store.Memory) { m.Put("web", []byte("{")) }, left: "web.new"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			services, backends := store.NewMemory(wire.BucketServices), store.NewMemory(wire.BucketBackends)
@@ -143,8 +144,8 @@ func TestRemove_TakenUpByItsRetry(t *testing.T) {
 	}
 }
 
-// A backend whose registration is on its way while a remove comes and goes is registered: the retry of that remove leaves it.
-func TestRemove_LeavesWhoeverRegisteredOnTheWay(t *testing.T) {
+// A registration that is in flight during a remove succeeds, and a retry of that remove keeps it.
+func TestRemove_RetryKeepsAConcurrentRegistration(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		bus, err := runtime.Connect(runtime.Options{Name: "resolve", Dial: runtime.URL(natstest.Start(t).URL()), Log: slog.New(slog.DiscardHandler)})
 		if err != nil {
@@ -156,7 +157,7 @@ func TestRemove_LeavesWhoeverRegisteredOnTheWay(t *testing.T) {
 		f := &function{
 			Deps: Deps{NewID: func() string { return "token" }}, leaseLog: log, leaseStore: store.New(store.Log(log), leaseCodec, store.Config{}),
 			records:  store.New(store.NewMemory(wire.BucketServices), recordCodec, store.Config{}),
-			backends: runtime.NewMirror(bus, runtime.Backends, machine.DecodeLease, nil, nil), // is not run, so that nothing is known from it
+			backends: runtime.NewMirror(bus, runtime.Backends, machine.DecodeLease, nil, nil), // never run, so it stays empty
 			services: runtime.NewMirror(bus, runtime.Services, machine.DecodeRecord, nil, nil),
 		}
 		request := &runtime.Request[struct{}]{IDs: []string{"web"}, Origin: store.Origin{RequestID: "one", MemoKey: "_req.remove.web.one", Digest: "0"}}

@@ -4,11 +4,10 @@
 // does the I/O.
 //
 // A service's record names the source of its backends: a static list, DNS SRV records, or leases
-// that backends register and renew. One elected replica (`muster serve` process), the resolver,
-// queries DNS for the whole deployment and watches the leases. It saves a service's answer (its
-// list of backends) in the record whenever the answer changes. It also periodically writes the
-// answer to an expiring key, the published answer, which clients can watch. Every replica serves
-// lookups from in-memory copies of the key-value buckets.
+// that backends register and renew. The resolver queries DNS for the whole deployment and watches
+// the leases. It saves a service's answer in the record whenever the answer changes. It also
+// periodically writes the answer to an expiring key, the published answer, which clients can watch.
+// Every replica serves lookups from in-memory copies of the key-value buckets.
 //
 // Guarantees:
 //
@@ -42,9 +41,9 @@ import (
 // Version is the version that the function advertises as a NATS micro service.
 const Version = "1.0.0"
 
-// Deps holds the dependencies of the function, Muster's term for one of its own NATS micro
-// services. With the zero value, [New] returns a function that can describe itself (for schemas,
-// permissions and commands) but cannot serve requests.
+// Deps holds the dependencies of the resolve function. With the zero value, [New] returns a
+// function that can describe itself (for schemas, permissions and commands) but cannot serve
+// requests.
 type Deps struct {
 	Bus   *runtime.Bus
 	NewID func() string // generates lease tokens
@@ -67,7 +66,7 @@ type function struct {
 	// In-memory copies of the buckets, kept current by watches. They are not JetStream mirrors.
 	services  *runtime.Mirror[*machine.Record]
 	backends  *runtime.Mirror[*machine.Lease]
-	published *runtime.Mirror[*machine.Published] // published answers, from the bucket runtime.Resolved
+	published *runtime.Mirror[*machine.Published] // from the bucket runtime.Resolved
 
 	records      *store.Store[*machine.Record] // compare-and-set updates of service records
 	leaseStore   *store.Store[*machine.Lease]  // compare-and-set updates of leases
@@ -77,8 +76,7 @@ type function struct {
 	// confirmations maps a service name to a *machine.Confirmed, the time at which DNS last
 	// returned the answer in the service's record.
 	confirmations sync.Map
-	// latestProbe is the last test write that this replica has seen, or nil. Periodic test writes
-	// to the bucket of leases show that backends are able to renew their leases.
+	// latestProbe is the last probe that this replica has observed, or nil; see lease_expiry.go.
 	latestProbe atomic.Pointer[machine.LatestProbe]
 
 	answerCache runtime.Recent[*cachedAnswer] // recently computed answers
@@ -89,9 +87,7 @@ type function struct {
 func New(deps Deps) runtime.Function {
 	f := &function{Deps: deps, started: time.Now()}
 	if deps.Bus != nil {
-		// NewMirror takes a decoder, a change callback, and a filter that selects which deleted
-		// keys to retain in memory. Own sets the callback for a bucket's internal keys, which hold
-		// the test writes (see latestProbe) and the DNS confirmations.
+		// The internal keys of the buckets hold the probes and the DNS confirmations.
 		f.services = runtime.NewMirror(deps.Bus, runtime.Services, machine.DecodeRecord, f.onChange, nil)
 		f.backends = runtime.NewMirror(deps.Bus, runtime.Backends, machine.DecodeLease, f.onChange, nil)
 		f.backends.OnInternalKey(f.onProbe)
@@ -107,17 +103,11 @@ func New(deps Deps) runtime.Function {
 		Name: wire.Resolve, Version: Version, Description: "service discovery: which backends currently serve a service",
 		Buckets: []runtime.Use{
 			{Bucket: runtime.Services, Writes: true, Mirror: true}, {Bucket: runtime.Backends, Writes: true, Mirror: true},
-			// Shown lets clients watch this bucket. Log means raw writes, without idempotency
-			// records.
 			{Bucket: runtime.Resolved, Writes: true, Mirror: true, Log: true, Shown: true},
 		},
 		Tasks: []func(context.Context){f.services.Run, f.backends.Run, f.published.Run, f.campaign, f.runLeaseExpiry, f.serveDNS},
-		// Glance is the function's section of `muster status`.
 		Ready: f.ready, Glance: statusSummary,
 		Ops: []runtime.Op{
-			// IDs names the parameters in an operation's subject, Changes marks an operation that
-			// writes, and Codes lists its error codes. The handler of a "hot" operation never
-			// blocks.
 			runtime.NewHotOp[wire.Lookup, wire.Answer](runtime.Op{
 				Name: "lookup", IDs: service, Codes: []wire.Code{wire.ServiceNotFound, wire.NotResolvedYet, wire.TooStale, wire.CorruptRecord},
 				Description: "returns the backends of a service, and whether that list is fresh or stale",
@@ -145,8 +135,6 @@ func New(deps Deps) runtime.Function {
 				Command: command([]string{"lease"}, "web w1 --lease TOKEN"),
 			}, f.deregister),
 			runtime.NewOp[wire.Announce, wire.Announced](runtime.Op{
-				// Added marks an operation that the NATS users of older releases have no permission
-				// for.
 				Name: "announce", IDs: []string{"hive", "service", "agent"}, Changes: true, Added: true, Codes: append(writeCodes, wire.LeaseExpired),
 				Description: "creates, renews or ends the backend lease of an agent on a hive",
 				Command:     command([]string{"address", "ttl", "end"}, "h1 web atlas --address 10.0.0.5:8080", "h1 web atlas --end"),
@@ -187,15 +175,14 @@ func (f *function) mayExist(service string) bool {
 }
 
 // staleness reports whether the in-memory buckets that are needed for a service with the given kind
-// of source may be out of date: d.Why is the cause, or nil if they are current. If several buckets
-// are affected, it returns the oldest problem. Kind "" is a service without a known source, which
-// could have leases.
+// of source may be out of date. If several buckets are affected, it returns the oldest problem.
+// Kind "" is a service without a known source, which could have leases.
 func (f *function) staleness(kind string, now time.Time) (d machine.Staleness) {
 	consider := func(since time.Time, cause error) {
 		if cause == nil || d.Why != nil && !since.Before(d.Since) {
 			return
 		}
-		d = machine.Staleness{Why: cause, Since: since, Never: since.IsZero()} // Since: when last current; Never: not read yet
+		d = machine.Staleness{Why: cause, Since: since, Never: since.IsZero()}
 	}
 	consider(f.services.Stale(now))
 	switch kind {
@@ -238,7 +225,7 @@ func (f *function) lookup(ctx context.Context, r *runtime.Request[wire.Lookup], 
 		maxAge = d
 	}
 	now := time.Now()
-	s, d := f.observe(r.IDs[0], now) // IDs holds the names from the request subject.
+	s, d := f.observe(r.IDs[0], now)
 	if s.exists() {
 		f.reply(s, d, now, maxAge, respond)
 		return
@@ -274,7 +261,7 @@ func (f *function) lookupUncached(ctx context.Context, s view, d machine.Stalene
 		case doc.Revision != 0:
 			s.record = &runtime.Item[*machine.Record]{Key: s.service, Value: doc.Doc, Revision: doc.Revision}
 		}
-		s.leases = f.backends.Group(s.service) // the leases of this service
+		s.leases = f.backends.Group(s.service)
 		f.reply(s, d, now, maxAge, respond)
 	})
 }

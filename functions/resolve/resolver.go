@@ -29,14 +29,11 @@ const (
 	maxThrottle      = 600 * time.Millisecond
 )
 
-// resolver queries DNS and publishes the answers (backend lists) of all services. A service has a
-// record, which defines the source of its backends (such as a DNS name), or leases, which backends
-// register themselves, or both.
+// resolver queries DNS and publishes the answers of all services.
 //
-// The resolver runs on one elected replica (Muster server process), for one term of leadership.
-// [machine.Service.Reconcile] is the state machine of one service: it returns the next state and the
-// effects to execute. The resolver executes them and feeds their results back. Only the goroutine
-// of runResolver accesses states and throttledUntil.
+// A resolver lives for one term of leadership. [machine.Service.Reconcile] is the state machine of
+// one service: it returns the next state and the effects to execute. The resolver executes them and
+// feeds their results back. Only the goroutine of runResolver accesses states and throttledUntil.
 type resolver struct {
 	*function
 	dns            *dns.Client
@@ -58,7 +55,6 @@ type effectResult struct {
 
 // runResolver runs the resolver loop until ctx is canceled.
 func (f *function) runResolver(ctx context.Context, isLeader func() bool) {
-	// The DNS client calls May before each query, and sends nothing if it returns false.
 	r := &resolver{
 		function: f, dns: dns.New(dns.Config{May: isLeader}), isLeader: isLeader, electedAt: time.Now(), changes: runtime.NewChangeSet(),
 		querySlots: make(chan struct{}, maxQueries), results: make(chan effectResult, maxQueries), states: map[string]machine.Service{},
@@ -91,11 +87,10 @@ func (f *function) runResolver(ctx context.Context, isLeader func() bool) {
 // reconcileAll reconciles every service that has a record, leases or an entry in r.states. It does
 // nothing while the in-memory records may be out of date, because the answers could be wrong.
 func (r *resolver) reconcileAll(ctx context.Context, now time.Time) {
-	if _, cause := r.services.Stale(now); cause != nil { // Doubt returns why the records may be out of date.
+	if _, cause := r.services.Stale(now); cause != nil {
 		return
 	}
 	all := map[string]bool{}
-	// Groups returns service names.
 	for _, service := range append(r.services.Groups(), r.backends.Groups()...) {
 		all[service] = true
 	}
@@ -117,7 +112,7 @@ func (r *resolver) isolate(service string, work func()) {
 
 func (r *resolver) handlePanic(service string, s machine.Service, cause error) machine.Service {
 	r.Log.Error("resolving a service panicked; will retry", "service", service, "cause", cause)
-	return s.Panicked(time.Now()) // Panicked starts the period in which the service is skipped.
+	return s.Panicked(time.Now())
 }
 
 // reconcile advances the state of one service and starts the resulting effects. It stores the new
@@ -131,19 +126,18 @@ func (r *resolver) reconcile(ctx context.Context, service string, now time.Time)
 	if n := len(s.leases); n >= manyLeases {
 		r.throttledUntil[service] = now.Add(min(time.Duration(n)*throttlePerLease, maxThrottle))
 	}
-	// Sight is the state machine's input. Its Doubt is why the snapshot in Seen may be out of date.
 	next, effects := r.states[service].Reconcile(machine.Observation{
 		Seen: s.snapshot(), Doubt: r.staleness(s.kind(), now), Begun: r.electedAt, Now: now,
 		Held: r.isLeader(), Free: len(r.querySlots) < cap(r.querySlots),
 	})
 	r.states[service] = next
-	if effects.Gone { // The service was removed, or its record is corrupt.
+	if effects.Gone {
 		delete(r.states, service)
 	}
-	if effects.Forget != 0 { // Forget is the revision of the published answer to delete.
+	if effects.Forget != 0 {
 		r.wg.Go(func() { r.deletePublished(ctx, service, effects.Forget) })
 	}
-	if effects.Ask != nil { // Ask is a DNS query to send.
+	if effects.Ask != nil {
 		r.querySlots <- struct{}{}
 		r.wg.Go(func() {
 			defer func() { <-r.querySlots }()
@@ -169,11 +163,10 @@ func (r *resolver) queryDNS(ctx context.Context, service string, q *machine.Quer
 	defer cancel()
 	result := r.dns.Ask(queryCtx, q.Name, q.Servers)
 	r.sendResult(ctx, service, func(s machine.Service) machine.Service {
-		// Answered applies the result. ok is false if it was discarded because the source, which
-		// q.Of identifies, was redefined, or because leadership was lost. The random number is for
-		// jitter.
+		// ok is false if the result was discarded, because the source was redefined or leadership
+		// was lost. The random number is for jitter.
 		next, ok := s.Answered(q.Of, result, r.isLeader(), rand.Float64(), time.Now())
-		before, _ := s.Status() // Says returns the status and the number of backends.
+		before, _ := s.Status()
 		if after, backends := next.Status(); ok && after != before {
 			r.Log.Info("service DNS status changed", "service", service, "old", before, "new", after, "backends", backends, "reason", result.Reason)
 		}
@@ -206,7 +199,7 @@ func (r *resolver) writeRecord(ctx context.Context, service string, w *machine.W
 		if !r.isLeader() { // A deposed resolver must not overwrite its successor's newer answer.
 			return false, errNotLeader
 		}
-		return doc.Answered(w.Of, *w.Record), nil // Answered saves the answer unless the source was redefined.
+		return doc.Answered(w.Of, *w.Record), nil // saves nothing if the source was redefined
 	})
 	if err != nil && ctx.Err() == nil && !errors.Is(err, errNotLeader) {
 		r.Log.Warn("failed to save the answer in the service record", "service", service, "cause", err)
@@ -235,7 +228,6 @@ func (r *resolver) writePublished(ctx context.Context, service string, w *machin
 		if !r.isLeader() {
 			return 0
 		}
-		// w.Copy encodes the published answer, and Follows is the expected revision.
 		rev, err := r.publishedLog.Write(ctx, []store.Entry{{Key: service, Value: w.Copy(time.Now()), Follows: expected, TTL: wire.CopyTTL}})
 		if err == nil {
 			return rev
@@ -284,6 +276,5 @@ func (f *function) campaign(ctx context.Context) {
 			return
 		}
 	}
-	// runtime.Election is a leader election on one key. Hold calls runResolver once for each term.
 	runtime.Election{Log: f.publishedLog, Key: wire.KeyResolver, Name: "resolver", Say: f.Log}.Hold(ctx, f.runResolver)
 }

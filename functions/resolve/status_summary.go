@@ -8,14 +8,12 @@ import (
 	"muster/wire"
 )
 
-// statusSummary defines the "services" section of `muster status` and of the web dashboard. Those
-// programs call Look (summarize) in their own process. It gets its data by sending requests to the
-// service discovery operations listed in Ops. More is the command that lists all services.
+// statusSummary defines the "services" section of `muster status` and of the board.
 var statusSummary = &spec.StatusSection{Title: "services", More: "muster resolve services", Ops: []string{"services", "lookup"}, Look: summarize}
 
-// summarize pages through all services, counts them by status, and adds a finding (a graded status
-// entry) for each one that is not healthy. For a stale service it also calls lookup to get the
-// reason and the age, unless the summary already has spec.FindingsMax findings.
+// summarize pages through all services, counts them by status, and adds a finding for each one that
+// is not healthy. For a stale service it also calls lookup to get the reason and the age, unless
+// the summary already has spec.FindingsMax findings.
 func summarize(ctx context.Context, call spec.AskOp) (s spec.Summary, err error) {
 	for after, more := "", true; more; {
 		var page wire.Services
@@ -35,9 +33,8 @@ func summarize(ctx context.Context, call spec.AskOp) (s spec.Summary, err error)
 	return s, nil
 }
 
-// findingFor grades one service. Only a service with a fresh, non-empty list of backends is healthy
-// (spec.Healthy); any other is faulty (spec.Faulty). A service's source, such as DNS, supplies that
-// list. The field More is the command that shows details.
+// findingFor grades one service. Only a service with a fresh, non-empty list of backends is
+// healthy; any other is faulty.
 func findingFor(line wire.ServiceLine) spec.Finding {
 	f := spec.Finding{Name: line.Service, State: line.Status, Grade: spec.Faulty, More: "muster resolve lookup " + line.Service}
 	switch {

@@ -10,14 +10,13 @@ import (
 	"muster/wire"
 )
 
-// view holds references to everything that this replica (server process) has in memory about one
-// service in service discovery. The items come from the in-memory copies of the KV buckets, whose
-// Group method returns the items of one service. They are shared and immutable, so a view is cheap
-// to build and two views can be compared by pointer.
+// view holds references to everything that this replica has in memory about one service. The items
+// come from the in-memory copies of the KV buckets. They are shared and immutable, so a view is
+// cheap to build and two views can be compared by pointer.
 type view struct {
 	service string
 	record  *runtime.Item[*machine.Record] // the service's definition and last DNS answer; nil if there is none
-	// the backends as published by the replica that is elected to query DNS; may be nil
+	// published is the answer that the resolver has published; it may be nil.
 	published *runtime.Item[*machine.Published]
 	leases    []runtime.Item[*machine.Lease] // the leases of registered backends
 	confirmed *machine.Confirmed             // when DNS last returned the answer in record; may be nil
@@ -50,7 +49,7 @@ func (f *function) onConfirmation(r store.Revision, stored time.Time) {
 		return
 	}
 	c, err := machine.DecodeConfirmed(r.Value, stored)
-	if r.Marker || err != nil { // Marker: the key was deleted
+	if r.Marker || err != nil {
 		f.confirmations.Delete(service)
 		return
 	}
@@ -69,7 +68,7 @@ func (f *function) recordView(service string) view {
 
 // kind returns the service's source kind (DNS, static or leases), or "" if it has none.
 func (v view) kind() string {
-	if v.record == nil || v.record.Err != nil { // Err: the record cannot be decoded
+	if v.record == nil || v.record.Err != nil {
 		return machine.KindOf(nil, len(v.leases) > 0)
 	}
 	return machine.KindOf(v.record.Value, len(v.leases) > 0)

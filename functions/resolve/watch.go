@@ -22,7 +22,7 @@ type StaleError = client.StaleError
 // backends may be wrong.
 var (
 	ErrClosed = client.ErrClosed // the Watcher was closed or its context was canceled
-	ErrNobody = client.ErrNobody // no Muster server is publishing the service's backends
+	ErrNobody = client.ErrNobody // no replica is publishing the service's backends
 	ErrNotYet = client.ErrNotYet // the first list of backends has not arrived yet
 )
 

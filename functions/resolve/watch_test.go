@@ -50,7 +50,7 @@ func serve(t *testing.T, url string) (*runtime.Bus, func()) {
 		}
 	}
 	t.Cleanup(stop)
-	natstest.Eventually(t, limit, "it is ready", func() bool { // on three servers buckets take a while to have leaders
+	natstest.Eventually(t, limit, "the replica is ready", func() bool { // on three servers buckets take a while to have leaders
 		return !slices.ContainsFunc(bus.Checks(ctx, []runtime.Function{fn}), func(c runtime.Check) bool { return !c.OK })
 	})
 	return bus, stop
@@ -86,20 +86,20 @@ func TestWatch(t *testing.T) {
 			t.Helper()
 			natstest.Eventually(t, limit, what, func() bool { return ok(addresses(w)) })
 		}
-		eventually("nobody resolves what is not defined", func(_ []string, err error) bool { return errors.Is(err, resolve.ErrNobody) })
+		eventually("an undefined service has no publisher", func(_ []string, err error) bool { return errors.Is(err, resolve.ErrNobody) })
 
 		var lease wire.Lease
 		ask(t, bus, "register", wire.Register{Address: "[fd00::1]:80"}, &lease, "web", "w1")
-		eventually("w1 is there", func(all []string, err error) bool {
+		eventually("w1 is listed", func(all []string, err error) bool {
 			return err == nil && len(all) == 1 && all[0] == "w1=[fd00::1]:80"
 		})
 		ask(t, bus, "deregister", wire.Heartbeat{Lease: lease.Lease}, nil, "web", "w1")
-		eventually("known to have none", func(all []string, err error) bool { return err == nil && len(all) == 0 })
+		eventually("the list is current and empty", func(all []string, err error) bool { return err == nil && len(all) == 0 })
 		ask(t, bus, "register", wire.Register{Address: "[fd00::2]:80"}, &lease, "web", "w2")
-		eventually("w2 is there", func(all []string, err error) bool { return err == nil && len(all) == 1 })
+		eventually("w2 is listed", func(all []string, err error) bool { return err == nil && len(all) == 1 })
 
 		stop()
-		eventually("nobody resolves any more, w2 was the last", func(all []string, err error) bool {
+		eventually("no publisher, with w2 as the last backend", func(all []string, err error) bool {
 			return errors.Is(err, resolve.ErrNobody) && len(all) == 1
 		})
 		w.Close()
@@ -107,13 +107,14 @@ func TestWatch(t *testing.T) {
 		if all, err := addresses(w); !errors.Is(err, resolve.ErrClosed) || all != nil {
 			t.Errorf("after Close: %v, %v", all, err)
 		}
-		for range w.Changes() { // is closed
+		for range w.Changes() { // ends when the channel is closed
 		}
 	})
 }
 
-// A caller whose own link is cut is told so at once, and right again soon after it is back.
-func TestWatch_OwnLink(t *testing.T) {
+// A Watcher reports its backends as stale as soon as its connection is lost, and as current soon
+// after it reconnects.
+func TestWatch_StaleWhileDisconnected(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		bus, _ := serve(t, s.URL())
@@ -130,8 +131,8 @@ func TestWatch_OwnLink(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sure := func() bool { all, err := addresses(w); return err == nil && len(all) == 1 }
-		natstest.Eventually(t, limit, "a is there", sure)
+		current := func() bool { all, err := addresses(w); return err == nil && len(all) == 1 }
+		natstest.Eventually(t, limit, "a is listed", current)
 		p.Cut()
 		natstest.Eventually(t, limit, "stale, with the last backends", func() bool {
 			all, err := addresses(w)
@@ -139,7 +140,7 @@ func TestWatch_OwnLink(t *testing.T) {
 			return stale && len(all) == 1
 		})
 		p.Heal()
-		natstest.Eventually(t, limit, "sure again", sure)
+		natstest.Eventually(t, limit, "current again", current)
 		cancel()
 		if _, err := w.Backends(); !errors.Is(err, resolve.ErrClosed) {
 			t.Errorf("after its context ended: %v", err)
@@ -148,8 +149,9 @@ func TestWatch_OwnLink(t *testing.T) {
 	})
 }
 
-// A lease under a key that cannot be a backend's is for nobody. One that is not even text ended one replica after the other.
-func TestWatch_LeaseUnderAKeyThatIsNoName(t *testing.T) {
+// A lease whose key is not a valid backend name is ignored. A key that is not valid UTF-8 must not
+// crash the replicas.
+func TestWatch_IgnoresALeaseWithAnInvalidKey(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		bus, _ := serve(t, s.URL())
@@ -166,15 +168,16 @@ func TestWatch_LeaseUnderAKeyThatIsNoName(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(w.Close)
-		natstest.Eventually(t, limit, "w1 alone is there", func() bool {
+		natstest.Eventually(t, limit, "only w1 is listed", func() bool {
 			all, err := addresses(w)
 			return err == nil && len(all) == 1 && all[0] == "w1=[fd00::1]:80"
 		})
 	})
 }
 
-// That the link is away is said no longer than it is, also of a service that has no answer, before and after.
-func TestWatch_OwnLinkWithoutAnAnswer(t *testing.T) {
+// A Watcher reports a lost connection only while it lasts, even if the service has no answer before
+// and after.
+func TestWatch_ReconnectsWithoutAnAnswer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		serve(t, s.URL())
@@ -196,7 +199,7 @@ func TestWatch_OwnLinkWithoutAnAnswer(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(w.Close)
-		natstest.Eventually(t, limit, "a is there", func() bool { all, _ := addresses(w); return len(all) == 1 })
+		natstest.Eventually(t, limit, "a is listed", func() bool { all, _ := addresses(w); return len(all) == 1 })
 		stream, err := js.Stream(t.Context(), wire.BucketStream(wire.BucketResolved))
 		if err != nil {
 			t.Fatal(err)
@@ -204,21 +207,22 @@ func TestWatch_OwnLinkWithoutAnAnswer(t *testing.T) {
 		if err := stream.Purge(t.Context(), jetstream.WithPurgeSubject(wire.KeySubject(wire.BucketResolved, "web"))); err != nil { // leaves no marker
 			t.Fatal(err)
 		}
-		nobody := func() bool { _, err := w.Backends(); return errors.Is(err, resolve.ErrNobody) }
-		natstest.Eventually(t, limit, "nobody resolves", nobody)
+		noPublisher := func() bool { _, err := w.Backends(); return errors.Is(err, resolve.ErrNobody) }
+		natstest.Eventually(t, limit, "no publisher", noPublisher)
 		p.Cut()
-		natstest.Eventually(t, limit, "the link is away", func() bool {
+		natstest.Eventually(t, limit, "the connection is lost", func() bool {
 			_, err := w.Backends()
 			_, stale := errors.AsType[*resolve.StaleError](err)
 			return stale
 		})
 		p.Heal()
-		natstest.Eventually(t, limit, "nobody resolves, as before", nobody)
+		natstest.Eventually(t, limit, "no publisher, as before", noPublisher)
 	})
 }
 
-// A bucket that was deleted and made anew gives its old watch no sign. The Watcher is right again as soon as lookups must be.
-func TestWatch_BucketMadeAnew(t *testing.T) {
+// Deleting and recreating a bucket does not notify its watch. The Watcher must still recover as
+// quickly as lookups must.
+func TestWatch_RecoversFromARecreatedBucket(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		bus, _ := serve(t, s.URL())
@@ -235,7 +239,7 @@ func TestWatch_BucketMadeAnew(t *testing.T) {
 		shows := func(address string) func() bool {
 			return func() bool { all, err := addresses(w); return err == nil && len(all) == 1 && all[0] == "a="+address }
 		}
-		natstest.Eventually(t, limit, "the first is there", shows("10.0.0.1:80"))
+		natstest.Eventually(t, limit, "the first address is listed", shows("10.0.0.1:80"))
 		js, err := jetstream.New(caller)
 		if err != nil {
 			t.Fatal(err)
@@ -246,15 +250,15 @@ func TestWatch_BucketMadeAnew(t *testing.T) {
 		}
 		define(address)
 		defined := time.Now()
-		natstest.Eventually(t, limit, address+" is there", shows(address))
+		natstest.Eventually(t, limit, address+" is listed", shows(address))
 		if took := time.Since(defined); network.Replaced() && took > 5*time.Second {
 			t.Errorf("it took %v, want 5s", took)
 		}
 	})
 }
 
-// An answer that nobody keeps up is none for long, and no younger for who begins to watch.
-func TestWatch_AnswerOfOneWhoIsGone(t *testing.T) {
+// An answer that no replica refreshes becomes stale, also for a Watcher that starts later.
+func TestWatch_AbandonedAnswerBecomesStale(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		serve(t, s.URL())
@@ -285,18 +289,18 @@ func TestWatch_AnswerOfOneWhoIsGone(t *testing.T) {
 			return w
 		}
 		first := watch()
-		natstest.Eventually(t, limit, "a is there", func() bool { all, err := addresses(first); return err == nil && len(all) == 1 })
+		natstest.Eventually(t, limit, "a is listed", func() bool { all, err := addresses(first); return err == nil && len(all) == 1 })
 		natstest.Eventually(t, limit, "stale before the answer is gone", func() bool { return stale(first) })
 		second := watch()
-		natstest.Eventually(t, limit, "something is known", func() bool { all, err := addresses(second); return err == nil || len(all) > 0 })
+		natstest.Eventually(t, limit, "the second Watcher has an answer", func() bool { all, err := addresses(second); return err == nil || len(all) > 0 })
 		if !stale(second) {
-			t.Error("who begins to watch takes an old answer for a new one")
+			t.Error("a new Watcher treats an old answer as current")
 		}
 	})
 }
 
-func TestWatch_Name(t *testing.T) {
+func TestWatch_RejectsAnInvalidName(t *testing.T) {
 	if w, err := resolve.Watch(t.Context(), nil, "a.b"); err == nil {
-		t.Errorf("a.b is taken for a name: %v", w)
+		t.Errorf("a.b was accepted as a name: %v", w)
 	}
 }

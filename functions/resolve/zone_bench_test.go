@@ -22,8 +22,9 @@ import (
 	"muster/wire"
 )
 
-// BenchmarkDNS has 16 clients ask over UDP for the SRV records of three backends with leases: a replica, one without NATS, and the library
-// alone, which answers one constant record.
+// BenchmarkDNS has 16 clients query over UDP for the SRV records of three backends with leases. It
+// measures a replica, a replica without NATS, and the DNS library alone, which returns one constant
+// record.
 func BenchmarkDNS(b *testing.B) {
 	must := func(err error) {
 		if err != nil {

@@ -45,7 +45,7 @@ func (r *Record) Participants() []wire.Baseboard { return union(r.Peers, r.Holde
 // It starts a new epoch if the peers differ, or if one of them lacks its share. A rack that has not
 // joined yet accepts it only if a sled is gone after a commit, which no start request can correct.
 //
-// replies holds the identity replies of base.Participants(), and of other sleds that claim the
+// replies holds the identities of base.Participants(), and of other sleds that claim the
 // rack. If they are missing or outdated, SetMembers returns ErrMoved, and the caller should reread
 // the record and retry.
 func (r *Record) SetMembers(base *Record, peers []wire.Baseboard, replies []SledReply, now time.Time) (bool, error) {

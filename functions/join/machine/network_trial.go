@@ -166,8 +166,8 @@ func (t OnTrial) For(id *wire.Identity, now time.Time) (wire.SledNetworkConfig, 
 	return n, nil
 }
 
-// CheckTrialSupport returns an error if a sled is too old to support trials. replies holds the sleds'
-// replies to identity requests, and the reply of such a sled lacks a clock.
+// CheckTrialSupport returns an error if a sled is too old to support trials. Such a sled's reply to
+// an identity request lacks a clock.
 func CheckTrialSupport(replies []SledReply) error {
 	var old []wire.Baseboard
 	for _, a := range replies {

@@ -26,8 +26,8 @@ type Rival struct {
 }
 
 // Contested reports whether the caller must read the other racks' records and call Recognize on
-// the replies. That is necessary before an epoch starts, and to name the rack of a
-// sled that reports another rack's ID.
+// the replies. That is necessary before an epoch starts, and to name the rack of a sled that
+// reports another rack's ID.
 func (r *Record) Contested(replies []SledReply) bool {
 	epochPending := r.State == Requested || r.State == Starting
 	return slices.ContainsFunc(replies, func(a SledReply) bool { return a.Identity != nil && (epochPending || r.inOtherRack(a.Identity)) })

@@ -55,7 +55,7 @@ func (r *Record) prepareProblems(replies []SledReply) (problems []sledProblem) {
 
 // coordinatorProblems returns the errors of sleds that failed as coordinator, so that the status
 // shows why no coordinator is found. It omits sleds that already have an entry in problems, or
-// whose reply in replies shows that they now work as coordinator.
+// whose reply shows that they now work as coordinator.
 func (r *Record) coordinatorProblems(problems []sledProblem, replies []SledReply) (all []sledProblem) {
 	// A replica of an older release may not clear r.Failures, so check the state.
 	if r.State != Starting && r.State != Reconfiguring { // the states before a coordinator has created the shares

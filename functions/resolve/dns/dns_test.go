@@ -45,7 +45,7 @@ var (
 // address.
 var outcomes = map[string]struct {
 	zone   []string
-	script map[string]dnstest.Reply // "name type", replaces what the zone says
+	script map[string]dnstest.Reply // by "name type"; overrides the zone's records
 	want   dns.Result
 }{
 	"all targets have addresses": {
@@ -66,7 +66,7 @@ var outcomes = map[string]struct {
 			"x.rack.internal. 9 IN AAAA fd00:1122::1", "other.rack.internal. 1 IN AAAA fd00::bad")},
 		want: dns.Result{Outcome: dns.Answer, Targets: []dns.Target{mgs0}, TTL: 2 * time.Second},
 	},
-	"glue is taken for its target only": {
+	"glue is used for its target only": {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.RecordsAndGlue([]string{srv0, srv1},
 			[]string{aaaa0, "mgs0.rack.internal. 4 IN A 127.0.0.1", "evil.rack.internal. 1 IN AAAA fd00::bad"}),
 			"mgs1.rack.internal AAAA": dnstest.Records(aaaa1)},
@@ -104,7 +104,7 @@ var outcomes = map[string]struct {
 		want: dns.Result{Outcome: dns.Answer, Targets: []dns.Target{mgs1}, TTL: 5 * time.Second,
 			Gaps: []dns.Gap{{Host: gap1.Host, Weight: 2, Type: "A"}}, Reason: "mgs1.rack.internal: REFUSED from ADDR"},
 	},
-	"the zone says that there is no service": {
+	"the zone marks the service unavailable": {
 		zone: []string{mgs + ". 30 IN SRV 0 0 0 ."},
 		want: dns.Result{Outcome: dns.Empty, TTL: 5 * time.Second, Reason: "the zone marks the service as unavailable (SRV target is a dot)"},
 	},
@@ -112,7 +112,7 @@ var outcomes = map[string]struct {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.NXDomain(2)},
 		want:   dns.Result{Outcome: dns.Absent, TTL: 2 * time.Second, Reason: "NXDOMAIN"},
 	},
-	"NXDOMAIN for long": {
+	"NXDOMAIN with a long TTL": {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.NXDomain(86400)},
 		want:   dns.Result{Outcome: dns.Absent, TTL: 5 * time.Second, Reason: "NXDOMAIN"},
 	},
@@ -120,7 +120,7 @@ var outcomes = map[string]struct {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.NoData(0)},
 		want:   dns.Result{Outcome: dns.Absent, TTL: time.Second, Reason: "no records"},
 	},
-	"no records and no word about it": {
+	"no records and no SOA": {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.NoDataBare()},
 		want:   dns.Result{Outcome: dns.Absent, TTL: 5 * time.Second, Reason: "no records"},
 	},
@@ -132,7 +132,7 @@ var outcomes = map[string]struct {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.Refused()},
 		want:   dns.Result{Outcome: dns.Failure, Reason: "REFUSED from ADDR"},
 	},
-	"a referral is no absence": {
+	"a referral is a failure": {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.Referral("rack.internal. 5 IN NS ns.rack.internal.")},
 		want:   dns.Result{Outcome: dns.Failure, Reason: "referral to other servers from ADDR"},
 	},
@@ -157,13 +157,13 @@ var outcomes = map[string]struct {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.WrongName(dnstest.NXDomain(1))},
 		want:   dns.Result{Outcome: dns.Failure, Reason: "unreadable answer from ADDR"},
 	},
-	"a forger is quicker than the server": {
+	"a forged reply arrives first": {
 		zone: []string{aaaa0},
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.Then(dnstest.WrongID(dnstest.NXDomain(1)), dnstest.Garbage(),
 			dnstest.WrongName(dnstest.NXDomain(1)), dnstest.Records(srv0))},
 		want: dns.Result{Outcome: dns.Answer, Targets: []dns.Target{mgs0}, TTL: 5 * time.Second},
 	},
-	"truncated, whole over TCP": {
+	"truncated, complete over TCP": {
 		zone:   []string{aaaa0},
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.Truncated(srv0)},
 		want:   dns.Result{Outcome: dns.Answer, Targets: []dns.Target{mgs0}, TTL: 5 * time.Second},
@@ -189,7 +189,7 @@ var outcomes = map[string]struct {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.WithoutEDNS(dnstest.Code("BADVERS"), dnstest.Truncated(srv0))},
 		want:   dns.Result{Outcome: dns.Answer, Targets: []dns.Target{mgs0}, TTL: 5 * time.Second},
 	},
-	"FORMERR whatever is asked": {
+	"FORMERR to every query": {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.Code("FORMERR")},
 		want:   dns.Result{Outcome: dns.Failure, Reason: "FORMERR from ADDR"},
 	},
@@ -206,7 +206,7 @@ var outcomes = map[string]struct {
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.WithoutQuestion(dnstest.Refused())},
 		want:   dns.Result{Outcome: dns.Failure, Reason: "REFUSED from ADDR"},
 	},
-	"aliases that are asked for one by one": {
+	"aliases that need further queries": {
 		zone: []string{"mgs.other.internal. 4 IN SRV 0 1 12225 mgs0.rack.internal.", "switch0.rack.internal. 5 IN AAAA fd00:1122::1"},
 		script: map[string]dnstest.Reply{mgs + " SRV": dnstest.Records(mgs + ". 5 IN CNAME mgs.other.internal."),
 			"mgs0.rack.internal AAAA": dnstest.Records("mgs0.rack.internal. 3 IN CNAME switch0.rack.internal."),
@@ -242,7 +242,7 @@ func TestOutcomes(t *testing.T) {
 					srv.Script(name, qtype, reply)
 				}
 				timeout := 5 * time.Second
-				if tc.want.Outcome == dns.Failure { // some of these are known only when it is over
+				if tc.want.Outcome == dns.Failure { // some failures are detected only at the timeout
 					timeout = time.Second
 				}
 				got := ask(t, dns.New(dns.Config{Timeout: timeout}), srv.Addr())

@@ -9,8 +9,9 @@ import (
 	"muster/runtime/natstest"
 )
 
-// A query that may not be sent any more when its turn comes stays, however long it has waited for that.
-func TestClientAsksOnlyWhileItMay(t *testing.T) {
+// The client calls May just before it sends, so a query that is vetoed while it waits for the rate
+// limit is not sent.
+func TestMayVetoesAWaitingQuery(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := dnstest.Start(t)
 		s.All(dnstest.ServFail())

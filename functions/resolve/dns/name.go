@@ -8,9 +8,7 @@ import (
 	"strings"
 )
 
-// This file validates DNS names and server addresses, and derives backend names from SRV targets. A
-// backend is one named address of a service. A Target is one backend: Host is the "name:port" of an
-// SRV record, and Address is one "ip:port" that it resolves to.
+// This file validates DNS names and server addresses, and derives backend names from SRV targets.
 
 // Length limits of a DNS name in text form, without the trailing dot. 253 characters correspond to
 // the 255 bytes of the wire format (RFC 1035).

@@ -174,7 +174,7 @@ func (c *Client) queryServers(ctx context.Context, q *question, k key, servers [
 			c.setPreferred(order[i], list)
 			return r
 		}
-		if r.aborted { // the caller gave up
+		if r.aborted {
 			if len(reasons) == 0 {
 				return r
 			}
@@ -244,7 +244,7 @@ func (c *Client) send(ctx context.Context, q *question, query *mdns.Msg, network
 	ignored := 0 // packets that were malformed or not a reply to this query
 	queryCtx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	if c.maySend != nil && !c.maySend() { // the Client's user may veto the query, as after losing its leadership
+	if c.maySend != nil && !c.maySend() {
 		return abortedReply()
 	}
 	sent, err := c.exchange(queryCtx, network, server, packet, func(p []byte) bool {

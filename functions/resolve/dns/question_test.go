@@ -14,7 +14,7 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-func TestPause(t *testing.T) {
+func TestRateLimitDelay(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
 	for _, tc := range []struct {
@@ -24,15 +24,15 @@ func TestPause(t *testing.T) {
 		{-time.Hour, queryInterval}, // the clock was set back
 	} {
 		if got := rateLimitDelay(now.Add(-tc.ago), now); got != tc.want {
-			t.Errorf("pause, sent %v ago: got %v, want %v", tc.ago, got, tc.want)
+			t.Errorf("delay, sent %v ago: got %v, want %v", tc.ago, got, tc.want)
 		}
 	}
 	if got := rateLimitDelay(time.Time{}, now); got != 0 {
-		t.Errorf("pause of what was never sent: got %v, want 0", got)
+		t.Errorf("delay without an earlier query: got %v, want 0", got)
 	}
 }
 
-// The file is read for each Ask, so that a new one needs no restart.
+// Each Ask rereads resolv.conf, so that a change needs no restart.
 func TestSystemServers(t *testing.T) {
 	t.Parallel()
 	conf := filepath.Join(t.TempDir(), "resolv.conf")
@@ -51,7 +51,7 @@ func TestSystemServers(t *testing.T) {
 	}
 }
 
-func TestAnotherServerWaitsItsTurnAndIsPreferredThen(t *testing.T) {
+func TestFailoverIsRateLimitedAndRemembered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newFake(func(server, _ string, query *mdns.Msg) *mdns.Msg {
@@ -73,12 +73,12 @@ func TestAnotherServerWaitsItsTurnAndIsPreferredThen(t *testing.T) {
 			t.Errorf("asked %s, want %s", got, want)
 		}
 		if got := f.queryLog(start, mdns.TypeA); strings.Contains(got, "one") {
-			t.Errorf("addresses were asked of the server that had just failed: %s", got)
+			t.Errorf("addresses were queried from the server that had just failed: %s", got)
 		}
 	})
 }
 
-func TestTCPWaitsItsTurnAndIsRemembered(t *testing.T) {
+func TestTCPFallbackIsRateLimitedAndRemembered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newFake(func(_, network string, query *mdns.Msg) *mdns.Msg {
@@ -101,7 +101,7 @@ func TestTCPWaitsItsTurnAndIsRemembered(t *testing.T) {
 	})
 }
 
-func TestAServerWithoutEDNSIsAskedInTurnAndRemembered(t *testing.T) {
+func TestEDNSFallbackIsRateLimitedAndRemembered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newFake(func(_, _ string, query *mdns.Msg) *mdns.Msg {
@@ -123,7 +123,7 @@ func TestAServerWithoutEDNSIsAskedInTurnAndRemembered(t *testing.T) {
 	})
 }
 
-func TestTCPThatFailsIsNotStuckTo(t *testing.T) {
+func TestTCPFailureRevertsToUDP(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		long := true
@@ -149,7 +149,7 @@ func TestTCPThatFailsIsNotStuckTo(t *testing.T) {
 	})
 }
 
-func TestSilenceOfTheOnlyServerIsAskedAgainOnce(t *testing.T) {
+func TestTimeoutOfTheOnlyServerIsRetriedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		lost := true
@@ -199,7 +199,7 @@ func TestServicesShareTheAnswersOfTheirTarget(t *testing.T) {
 	})
 }
 
-func TestAbsenceIsAskedForAgainEachTime(t *testing.T) {
+func TestNegativeSRVReplyIsNotCached(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newFake(func(_, _ string, query *mdns.Msg) *mdns.Msg { return fail(query, mdns.RcodeNameError) })
@@ -210,7 +210,7 @@ func TestAbsenceIsAskedForAgainEachTime(t *testing.T) {
 			t.Fatalf("%+v, %+v", first, second)
 		}
 		if !second.At.After(first.At) {
-			t.Error("one absence counts twice")
+			t.Error("one negative reply was returned twice")
 		}
 		if got, want := f.queryLog(start, mdns.TypeSRV), "one udp 0, one udp 1100"; got != want {
 			t.Errorf("asked %s, want %s", got, want)
@@ -218,7 +218,7 @@ func TestAbsenceIsAskedForAgainEachTime(t *testing.T) {
 	})
 }
 
-func TestATargetThatDoesNotResolveDoesNotHoldTheOthersUp(t *testing.T) {
+func TestUnresolvedTargetDoesNotDelayTheOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newFake(func(_, _ string, query *mdns.Msg) *mdns.Msg {
@@ -227,7 +227,8 @@ func TestATargetThatDoesNotResolveDoesNotHoldTheOthersUp(t *testing.T) {
 			}
 			return zone(query, "a.x. 1 IN SRV 0 0 80 t.x.", "a.x. 1 IN SRV 0 0 80 dead.x.", "t.x. 3 IN A 192.0.2.1")
 		})
-		// The list is called stale 2 s after its TTL of 1 s: before that, the next answer is there. For a minute.
+		// The list becomes stale 2 s after its TTL of 1 s. For a minute, each answer must arrive
+		// before then.
 		fresh, slow := time.Time{}, 0
 		for start := time.Now(); time.Since(start) < time.Minute; {
 			r := c.Ask(t.Context(), "a.x", []string{"one"})
@@ -244,12 +245,12 @@ func TestATargetThatDoesNotResolveDoesNotHoldTheOthersUp(t *testing.T) {
 			time.Sleep(Next(r, 100, 0.999))
 		}
 		if slow < 5 {
-			t.Errorf("the dead target was asked for %d times in a minute", slow)
+			t.Errorf("the dead target was queried %d times in a minute", slow)
 		}
 	})
 }
 
-func TestTheEndOfACallerIsNoAnswerForOthers(t *testing.T) {
+func TestCanceledCallerDoesNotFailOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		first := true
@@ -276,12 +277,12 @@ func TestTheEndOfACallerIsNoAnswerForOthers(t *testing.T) {
 		done, stop := context.WithCancel(t.Context())
 		stop()
 		if r := c.Ask(done, "b.x", []string{"one"}); r.Outcome != Failure || r.Reason == "" {
-			t.Errorf("after the end: %+v", r)
+			t.Errorf("after the cancellation: %+v", r)
 		}
 	})
 }
 
-// Whatever callers and servers do, no question goes out twice within a second.
+// For any behaviour of callers and servers, no question is sent twice within a second.
 func TestNoQuestionGoesOutTwiceWithinASecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -332,17 +333,17 @@ func TestNoQuestionGoesOutTwiceWithinASecond(t *testing.T) {
 		last := map[key]time.Time{}
 		for _, s := range f.queries {
 			if before, ok := last[s.key]; ok && s.at.Sub(before) < time.Second {
-				t.Errorf("%v went out %v after it went out before", s.key, s.at.Sub(before))
+				t.Errorf("%v was sent again after %v", s.key, s.at.Sub(before))
 			}
 			last[s.key] = s.at
 		}
 		if len(f.queries) < 50 || outcomes[Answer] == 0 || outcomes[Partial] == 0 || outcomes[Absent] == 0 || outcomes[Failure] == 0 {
-			t.Errorf("the test saw too little: %d queries, %v", len(f.queries), outcomes)
+			t.Errorf("too little coverage: %d queries, %v", len(f.queries), outcomes)
 		}
 		time.Sleep(5 * time.Minute)
 		c.release(c.acquire(key{"other.", mdns.TypeSRV}, time.Now()))
 		if len(c.questions) != 1 {
-			t.Errorf("%d questions are kept for ever", len(c.questions))
+			t.Errorf("%d questions were never swept", len(c.questions))
 		}
 	})
 }

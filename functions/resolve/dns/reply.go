@@ -13,8 +13,7 @@ import (
 	"muster/runtime/store"
 )
 
-// This file parses and validates the packets that DNS servers send in reply to a query. The records
-// supply the backends (addresses) of a service for service discovery.
+// This file parses and validates the packets that DNS servers send in reply to a query.
 
 // replyKind classifies a reply.
 type replyKind int
@@ -38,7 +37,7 @@ type reply struct {
 	reason      string        // explanation, if kind is absent or failed
 	timedOut    bool          // failed because no packet arrived
 	aliasTarget string        // failed because the answer ends in a CNAME to this name
-	aborted     bool          // failed because the caller gave up, not because of a server
+	aborted     bool          // failed because the caller canceled, not because of a server
 	arrivedAt   time.Time     // arrival time; set by the caller of parseReply
 }
 
@@ -54,7 +53,7 @@ func failedf(format string, args ...any) reply {
 // parses completely, because accepting half of the records would drop the remaining backends.
 func parseReply(query *mdns.Msg, packet []byte) reply {
 	m := new(mdns.Msg)
-	err := store.Try(func() error { return m.Unpack(packet) }) // Try converts a panic into an error.
+	err := store.Try(func() error { return m.Unpack(packet) })
 	if len(packet) < headerSize || m.Id != query.Id || !m.Response || m.Opcode != mdns.OpcodeQuery {
 		return reply{kind: unrelated}
 	}

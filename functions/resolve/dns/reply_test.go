@@ -7,8 +7,8 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-// wholeAnswer returns a query and a reply that has records in every section.
-func wholeAnswer(t testing.TB) (query *mdns.Msg, packet []byte) {
+// completeAnswer returns a query and a reply that has records in every section.
+func completeAnswer(t testing.TB) (query *mdns.Msg, packet []byte) {
 	query = newQuery(key{"a.x.", mdns.TypeSRV}, true)
 	query.Id = 7
 	m := zone(query, "a.x. 3 IN SRV 0 0 80 t.x.", "a.x. 3 IN SRV 0 0 80 u.x.", "a.x. 3 IN SRV 0 0 80 v.x.")
@@ -26,19 +26,19 @@ func wholeAnswer(t testing.TB) (query *mdns.Msg, packet []byte) {
 	return query, packet
 }
 
-// Some records of an answer are worse than none: the others would look gone.
-func TestACutAnswerIsNeverBelieved(t *testing.T) {
+// Accepting only some records of an answer would drop the other backends.
+func TestIncompletePacketIsNeverAccepted(t *testing.T) {
 	t.Parallel()
-	query, packet := wholeAnswer(t)
+	query, packet := completeAnswer(t)
 	if r := parseReply(query, packet); r.kind != found || len(r.srv) != 3 || len(r.glue) != 2 {
-		t.Fatalf("the whole answer: %+v", r)
+		t.Fatalf("the complete answer: %+v", r)
 	}
 	for n := range packet {
 		if r := parseReply(query, packet[:n]); r.kind != unrelated {
 			t.Errorf("cut to %d of %d bytes: kind %d", n, len(packet), r.kind)
 		}
 	}
-	// Without the other sections the count of answers alone tells.
+	// Without the other sections, only the answer count reveals the missing record.
 	m := zone(query, "a.x. 3 IN SRV 0 0 80 t.x.", "a.x. 3 IN SRV 0 0 80 u.x.")
 	packet, err := m.Pack()
 	if err != nil {
@@ -58,15 +58,15 @@ func TestReadAliases(t *testing.T) {
 		kind       replyKind
 		reason     string
 	}{
-		"a loop":                            {answer: []string{"t.x. 3 IN CNAME u.x.", "u.x. 3 IN CNAME t.x."}, kind: failed, reason: "CNAME chain is too long or loops"},
-		"out of the answer":                 {answer: []string{"t.x. 3 IN CNAME u.y."}, kind: failed, reason: "CNAME without the records of its target"},
-		"to a name without addresses":       {answer: []string{"t.x. 3 IN CNAME u.x."}, ns: []string{soa}, kind: absent, reason: "no records"},
-		"only other names":                  {answer: []string{"u.x. 3 IN A 192.0.2.1"}, kind: failed, reason: "records that do not answer the question"},
-		"only zeros":                        {answer: []string{"t.x. 3 IN A 0.0.0.0"}, kind: failed, reason: "no client can use 0.0.0.0 (it is the wildcard address for listening; use the address that clients connect to)"},
-		"some zeros":                        {answer: []string{"t.x. 3 IN A 0.0.0.0", "t.x. 3 IN A 192.0.2.1"}, kind: found},
-		"nothing, of one who does not know": {kind: failed, reason: "empty answer from a server that is neither authoritative nor recursive"},
-		"a referral with its zone":          {ns: []string{"x. 3 IN NS ns.x."}, kind: failed, reason: "referral to other servers"},
-		"name servers and SOA":              {ns: []string{"x. 3 IN NS ns.x.", soa}, kind: absent, reason: "no records"},
+		"a loop":                      {answer: []string{"t.x. 3 IN CNAME u.x.", "u.x. 3 IN CNAME t.x."}, kind: failed, reason: "CNAME chain is too long or loops"},
+		"target outside the answer":   {answer: []string{"t.x. 3 IN CNAME u.y."}, kind: failed, reason: "CNAME without the records of its target"},
+		"to a name without addresses": {answer: []string{"t.x. 3 IN CNAME u.x."}, ns: []string{soa}, kind: absent, reason: "no records"},
+		"only other names":            {answer: []string{"u.x. 3 IN A 192.0.2.1"}, kind: failed, reason: "records that do not answer the question"},
+		"only zeros":                  {answer: []string{"t.x. 3 IN A 0.0.0.0"}, kind: failed, reason: "no client can use 0.0.0.0 (it is the wildcard address for listening; use the address that clients connect to)"},
+		"some zeros":                  {answer: []string{"t.x. 3 IN A 0.0.0.0", "t.x. 3 IN A 192.0.2.1"}, kind: found},
+		"empty and not authoritative": {kind: failed, reason: "empty answer from a server that is neither authoritative nor recursive"},
+		"a referral with its zone":    {ns: []string{"x. 3 IN NS ns.x."}, kind: failed, reason: "referral to other servers"},
+		"name servers and SOA":        {ns: []string{"x. 3 IN NS ns.x.", soa}, kind: absent, reason: "no records"},
 	} {
 		query := newQuery(key{"t.x.", mdns.TypeA}, true)
 		m := new(mdns.Msg)
@@ -90,7 +90,7 @@ func TestReadAliases(t *testing.T) {
 }
 
 func FuzzReply(f *testing.F) {
-	query, packet := wholeAnswer(f)
+	query, packet := completeAnswer(f)
 	f.Add(packet)
 	f.Add(packet[:headerSize])
 	f.Add([]byte{})
@@ -106,7 +106,7 @@ func FuzzReply(f *testing.F) {
 			t.Fatalf("kind %d", r.kind)
 		}
 		if ours := len(packet) >= headerSize && packet[0] == 0 && packet[1] == 7 && packet[2]&0x80 != 0; !ours && r.kind != unrelated {
-			t.Errorf("a packet under another id or no response is taken: %+v", r)
+			t.Errorf("accepted a packet that has another ID or is not a response: %+v", r)
 		}
 		if (r.kind == found) != (len(r.srv) > 0) || (r.kind == absent || r.kind == failed) != (r.reason != "") {
 			t.Errorf("kind %d with %d records and reason %q", r.kind, len(r.srv), r.reason)

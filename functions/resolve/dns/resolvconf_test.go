@@ -19,7 +19,7 @@ func resolvConf(t *testing.T, text string) string {
 	return file
 }
 
-func TestNamesAreThoseThatTheSystemTries(t *testing.T) {
+func TestSearchNamesMatchTheSystemResolver(t *testing.T) {
 	t.Parallel()
 	const pod = "nameserver 192.0.2.1\nsearch apps.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n"
 	for _, c := range []struct{ conf, name, want string }{
@@ -31,15 +31,15 @@ func TestNamesAreThoseThatTheSystemTries(t *testing.T) {
 		{"nameserver 192.0.2.1\n", "_mgs._tcp", "_mgs._tcp."},
 		{pod, "_http._tcp.web", "_http._tcp.web.apps.svc.cluster.local. _http._tcp.web.svc.cluster.local. _http._tcp.web.cluster.local. _http._tcp.web."},
 		{pod, "_http._tcp.web.apps.svc.cluster.local.", "_http._tcp.web.apps.svc.cluster.local."},
-		{pod, strings.Repeat("a23456789.", 24) + "_tcp", strings.Repeat("a23456789.", 24) + "_tcp."}, // with more it would be too long
+		{pod, strings.Repeat("a23456789.", 24) + "_tcp", strings.Repeat("a23456789.", 24) + "_tcp."}, // a search domain would make the name too long
 	} {
 		if got := strings.Join(readResolvConf(resolvConf(t, c.conf)).searchNames(c.name), " "); got != c.want {
-			t.Errorf("%q: %s stands for %s, want %s", c.conf, c.name, got, c.want)
+			t.Errorf("%q: %s expands to %s, want %s", c.conf, c.name, got, c.want)
 		}
 	}
 }
 
-func TestAShortNameIsFoundAsTheSystemFindsIt(t *testing.T) {
+func TestShortNameIsResolvedWithTheSearchList(t *testing.T) {
 	t.Parallel()
 	const conf = "nameserver 192.0.2.1\nsearch a.internal b.internal\noptions ndots:3\n"
 	for name, c := range map[string]struct {
@@ -54,7 +54,7 @@ func TestAShortNameIsFoundAsTheSystemFindsIt(t *testing.T) {
 		"as it is":                               {has: "_mgs._tcp.", outcome: Answer, asked: 3},
 		"behind a domain that fails":             {has: "_mgs._tcp.b.internal.", refused: "_mgs._tcp.a.internal.", outcome: Answer, asked: 2},
 		"nowhere":                                {outcome: Absent, reason: "NXDOMAIN, for each of _mgs._tcp.a.internal. _mgs._tcp.b.internal. _mgs._tcp.", asked: 3},
-		"nowhere, as far as can be told":         {refused: "_mgs._tcp.a.internal.", outcome: Failure, reason: "REFUSED from 192.0.2.1:53", asked: 3},
+		"nowhere, and one query fails":           {refused: "_mgs._tcp.a.internal.", outcome: Failure, reason: "REFUSED from 192.0.2.1:53", asked: 3},
 		"other servers have absolute names only": {has: "_mgs._tcp.b.internal.", servers: []string{"one"}, outcome: Absent, reason: "NXDOMAIN", asked: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -82,7 +82,7 @@ func TestAShortNameIsFoundAsTheSystemFindsIt(t *testing.T) {
 					}
 				}
 				if asked != c.asked {
-					t.Errorf("%d names were asked for, want %d", asked, c.asked)
+					t.Errorf("%d names were queried, want %d", asked, c.asked)
 				}
 			})
 		})

@@ -27,13 +27,13 @@ const maxJitter = 250 * time.Millisecond
 // failures, the wait grows from 1 s to 10 s, but a Partial result waits no longer than its TTL plus
 // jitter. The wait may be 0; that is safe because the Client enforces its own rate limit.
 func Next(r Result, failures int, rand float64) time.Duration {
-	left := max(0, r.TTL-r.Took) // Took is the part of the TTL that was spent resolving the targets' addresses
+	left := max(0, r.TTL-r.Took)
 	switch r.Outcome {
-	case Answer: // every SRV target has an address
+	case Answer:
 		return left + fraction(min(maxJitter, r.TTL/10), rand)
-	case Empty, Absent: // the SRV target is ".", or there is no SRV record; the TTL is at most 5 s
+	case Empty, Absent: // the TTL is at most 5 s
 		return left - fraction(left/10, rand)
-	case Partial: // some target has no address
+	case Partial:
 		return min(left, retryDelay(failures, rand)) + fraction(min(maxJitter, r.TTL/10), rand)
 	case Failure:
 	}

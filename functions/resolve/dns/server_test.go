@@ -22,7 +22,7 @@ func TestCheckName(t *testing.T) {
 	}
 	for _, name := range []string{"", ".", "..", ".a", "a..b", "a b", "a*", "é", `a\.b`, "a/b", "a\n", label + "a", long + "a", long + "a.", "a\x00"} {
 		if err := dns.CheckName(name); err == nil {
-			t.Errorf("%q is taken for a name", name)
+			t.Errorf("%q was accepted as a name", name)
 		} else if name != "" && name != "." && len(name) > 2 && strings.Contains(err.Error(), name) {
 			t.Errorf("the error repeats %q", name)
 		}
@@ -41,12 +41,12 @@ func TestCheckServer(t *testing.T) {
 		"0.0.0.0:53", "[::]:53", "[ff02::1]:53", "[127.0.0.1]:53", "[fe80::1%a b]:53", "127.0.0.1:53 ", "127.1:53", "010.0.0.1:53",
 	} {
 		if dns.CheckServer(addr) == nil {
-			t.Errorf("%q is taken for a server", addr)
+			t.Errorf("%q was accepted as a server", addr)
 		}
 	}
 }
 
-func TestWithoutAServerNobodyKnows(t *testing.T) {
+func TestNoConfiguredServerIsAFailure(t *testing.T) {
 	t.Parallel()
 	conf := filepath.Join(t.TempDir(), "resolv.conf")
 	got := ask(t, dns.New(dns.Config{ResolvConf: conf}))
@@ -66,7 +66,7 @@ func askUncached(t *testing.T, c *dns.Client, srv *dnstest.Server, servers ...st
 	return r
 }
 
-func TestADeadServerIsPassedOver(t *testing.T) {
+func TestDeadServerIsSkipped(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		dead, alive := dnstest.Start(t), dnstest.Start(t)
 		dead.All(dnstest.Silent())

@@ -66,8 +66,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// Equal records give an equal result in any order, and every backend has a name of its own.
-func TestOrderMeansNothing(t *testing.T) {
+// Equal records give an equal result in any order, and every backend has a unique name.
+func TestResultIsIndependentOfRecordOrder(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
 	host := rapid.SampledFrom([]string{"m.x.", "m.y.", "M.X.", "m-v4.x.", "m-80.x.", "m-80-v4.z.", "_m.x.", "-.x.", "n.x.", "."})
@@ -109,13 +109,13 @@ func TestOrderMeansNothing(t *testing.T) {
 			names[tg.Name] = true
 		}
 		if merged, complete := Merge(nil, first); !cmp.Equal(merged, first.Targets) || complete != (first.Outcome == Answer) {
-			t.Fatalf("with nothing before: %+v, complete %v", merged, complete)
+			t.Fatalf("merged with no previous targets: %+v, complete %v", merged, complete)
 		}
 		merged, _ := Merge(first.Targets, first)
 		if !cmp.Equal(merged, first.Targets) {
-			t.Fatalf("with the same before: %+v", merged)
+			t.Fatalf("merged with the same previous targets: %+v", merged)
 		}
-		// What answered before keeps its place and its name while it cannot be asked.
+		// A target that resolved earlier keeps its position and its name while its queries fail.
 		for k := range known {
 			known[k] = failedf("SERVFAIL")
 		}
@@ -141,20 +141,20 @@ func TestMerge(t *testing.T) {
 		want     []Target
 		complete bool
 	}{
-		"a target is gone":                {Result{Outcome: Answer, Targets: []Target{other}}, []Target{other}, true},
-		"an address is gone":              {Result{Outcome: Answer, Targets: []Target{v4, other}}, []Target{named("m", v4), other}, true},
-		"nothing of a target came":        {Result{Outcome: Partial, Targets: []Target{other}, Gaps: []Gap{{Host: "m.x:80"}}}, last, false},
-		"one family of it did not come":   {Result{Outcome: Answer, Targets: []Target{v4, other}, Gaps: []Gap{{Host: "m.x:80", Type: "AAAA"}}}, last, false},
-		"a family it never had":           {Result{Outcome: Answer, Targets: []Target{v4, v6, other}, Gaps: []Gap{{Host: "n.x:80", Type: "AAAA"}}}, last, true},
-		"a target never seen":             {Result{Outcome: Partial, Targets: last, Gaps: []Gap{{Host: "o.x:80"}}}, last, false},
-		"its other port is not its own":   {Result{Outcome: Partial, Targets: []Target{other}, Gaps: []Gap{{Host: "m.x:81"}}}, []Target{other}, false},
-		"the zone is empty":               {Result{Outcome: Empty}, nil, true},
-		"absence is the caller's matter":  {Result{Outcome: Absent}, last, false},
-		"a failure changes nothing":       {Result{Outcome: Failure}, last, false},
-		"what is kept gets the new order": {Result{Outcome: Partial, Targets: []Target{other}, Gaps: []Gap{{Host: "m.x:80", Priority: 5}}}, nil, false},
+		"a target is gone":                  {Result{Outcome: Answer, Targets: []Target{other}}, []Target{other}, true},
+		"an address is gone":                {Result{Outcome: Answer, Targets: []Target{v4, other}}, []Target{named("m", v4), other}, true},
+		"a target did not resolve":          {Result{Outcome: Partial, Targets: []Target{other}, Gaps: []Gap{{Host: "m.x:80"}}}, last, false},
+		"one family did not resolve":        {Result{Outcome: Answer, Targets: []Target{v4, other}, Gaps: []Gap{{Host: "m.x:80", Type: "AAAA"}}}, last, false},
+		"a family it never had":             {Result{Outcome: Answer, Targets: []Target{v4, v6, other}, Gaps: []Gap{{Host: "n.x:80", Type: "AAAA"}}}, last, true},
+		"a target never seen":               {Result{Outcome: Partial, Targets: last, Gaps: []Gap{{Host: "o.x:80"}}}, last, false},
+		"a gap on another port":             {Result{Outcome: Partial, Targets: []Target{other}, Gaps: []Gap{{Host: "m.x:81"}}}, []Target{other}, false},
+		"the zone is empty":                 {Result{Outcome: Empty}, nil, true},
+		"absence keeps the last targets":    {Result{Outcome: Absent}, last, false},
+		"a failure changes nothing":         {Result{Outcome: Failure}, last, false},
+		"kept targets get the new priority": {Result{Outcome: Partial, Targets: []Target{other}, Gaps: []Gap{{Host: "m.x:80", Priority: 5}}}, nil, false},
 	} {
 		got, complete := Merge(last, tc.r)
-		if name == "what is kept gets the new order" {
+		if name == "kept targets get the new priority" {
 			if len(got) != 3 || got[0].Name != "n" || got[2].Priority != 5 {
 				t.Errorf("%s: %+v", name, got)
 			}

@@ -13,11 +13,9 @@ import (
 	"muster/wire"
 )
 
-// This file computes the answer to a service lookup ([Evaluate]): the service's backends (addresses).
-// They come from the service's source, which is a static list, DNS, or the leases of backends that
-// register themselves. A replica (control plane process) answers from its in-memory copies of three
-// key-value buckets: service records, backend leases and published answers. Answers are published
-// by the resolver, the one replica that is elected to query DNS.
+// This file computes the answer to a service lookup ([Evaluate]). A replica answers from its
+// in-memory copies of three key-value buckets: service records, backend leases and published
+// answers.
 
 // Item is a replica's in-memory copy of one key of a bucket.
 type Item[T any] struct {
@@ -29,7 +27,7 @@ type Item[T any] struct {
 	Gone     bool      // the key was deleted or has expired; Value is its last value
 }
 
-// Snapshot is a snapshot of everything that a replica has observed about one service.
+// Snapshot holds everything that a replica has observed about one service.
 type Snapshot struct {
 	Service string
 	Record  *Item[*Record]    // the service's definition; nil if there is no record
@@ -42,7 +40,7 @@ type Snapshot struct {
 	Confirmed *Confirmed
 }
 
-// Staleness describes why a [Snapshot] snapshot may be out of date, for example because the replica is
+// Staleness describes why a [Snapshot] may be out of date, for example because the replica is
 // disconnected from NATS. The zero value means that the snapshot is current.
 type Staleness struct {
 	Why   error     // the cause; nil if the snapshot is current
@@ -200,8 +198,7 @@ const maxClockSkew = time.Second
 // published. If there is no usable published answer, it falls back to fillFromRecord.
 func (a *Answer) fillFromPublished(s Snapshot, d Staleness, now time.Time) error {
 	c := s.Copied
-	// Of is the ID of the source for which the answer was published. It differs if the service has
-	// been redefined since.
+	// The source ID differs if the service has been redefined since.
 	if c == nil || c.Err != nil || c.Value.Of != s.Record.Value.sourceID {
 		return a.fillFromRecord(s, d, now)
 	}

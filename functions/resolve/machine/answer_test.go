@@ -44,8 +44,8 @@ func names(all []Backend) string {
 	return strings.Join(n, " ")
 }
 
-// copyOf returns a published answer that was stored at time zero, when it was ageMS old.
-func copyOf(s *wire.Source, status string, ageMS int64, ttl time.Duration, reason string, backends ...string) *Item[*Published] {
+// publishedAnswer returns a published answer that was stored at time zero, when it was ageMS old.
+func publishedAnswer(s *wire.Source, status string, ageMS int64, ttl time.Duration, reason string, backends ...string) *Item[*Published] {
 	return &Item[*Published]{Key: "mgs", Stored: start, Value: &Published{
 		Copy: wire.Copy[Backend]{Service: "mgs", Status: status, Complete: true, Backends: named(backends...), AgeMS: ageMS, Reason: reason, Of: SourceID(s)},
 		ttl:  ttl,
@@ -67,96 +67,96 @@ func unreadable(name string) Item[*Lease] {
 	return Item[*Lease]{Key: "mgs." + name, Revision: 9, Err: errors.New("not JSON")}
 }
 
-func TestJudge(t *testing.T) {
-	blind := func(since float64) Staleness { return Staleness{Why: errors.New("blind"), Since: at(since)} }
-	never := Staleness{Why: errors.New("blind"), Since: at(0), Never: true}
+func TestEvaluate(t *testing.T) {
+	disconnected := func(since float64) Staleness { return Staleness{Why: errors.New("disconnected"), Since: at(since)} }
+	never := Staleness{Why: errors.New("disconnected"), Since: at(0), Never: true}
 	badRecord := &Item[*Record]{Key: "mgs", Revision: 5, Err: errors.New("not JSON")}
-	badCopy := &Item[*Published]{Key: "mgs", Stored: start, Err: errors.New("not JSON")}
+	badPublished := &Item[*Published]{Key: "mgs", Stored: start, Err: errors.New("not JSON")}
 	last := &Found{Backends: named("a", "b"), Complete: true, ObservedAt: at(-60)}
 	for name, c := range map[string]struct {
-		seen       Snapshot
-		doubt      Staleness
+		snapshot   Snapshot
+		staleness  Staleness
 		now        float64
-		code       wire.Code // of the error, or
+		code       wire.Code // of the expected error, if any
 		status     string
 		backends   string
 		age        float64
 		incomplete bool
-		reason     string // a part of it
+		reason     string // a substring of the reason
 	}{
-		"nothing at all": {code: wire.ServiceNotFound},
-		"removed":        {seen: Snapshot{Record: recorded(nil, nil)}, code: wire.ServiceNotFound},
-		"record cannot be read": {seen: Snapshot{Record: badRecord, Leases: []Item[*Lease]{leased("a", 0, 9)}},
+		"no record and no leases": {code: wire.ServiceNotFound},
+		"removed":                 {snapshot: Snapshot{Record: recorded(nil, nil)}, code: wire.ServiceNotFound},
+		"record cannot be read": {snapshot: Snapshot{Record: badRecord, Leases: []Item[*Lease]{leased("a", 0, 9)}},
 			code: wire.CorruptRecord},
 
-		"static":            {seen: Snapshot{Record: recorded(staticSource, nil)}, now: 100, status: "fresh", backends: "mgs0 mgs1"},
-		"static of nothing": {seen: Snapshot{Record: recorded(&wire.Source{Static: map[string]string{}}, nil)}, status: "fresh"},
-		"static, blind": {seen: Snapshot{Record: recorded(staticSource, nil)}, doubt: blind(3), now: 10, status: "stale", backends: "mgs0 mgs1", age: 7,
-			reason: "blind"},
+		"static":            {snapshot: Snapshot{Record: recorded(staticSource, nil)}, now: 100, status: "fresh", backends: "mgs0 mgs1"},
+		"empty static list": {snapshot: Snapshot{Record: recorded(&wire.Source{Static: map[string]string{}}, nil)}, status: "fresh"},
+		"static, disconnected": {snapshot: Snapshot{Record: recorded(staticSource, nil)}, staleness: disconnected(3), now: 10, status: "stale", backends: "mgs0 mgs1", age: 7,
+			reason: "disconnected"},
 
-		"leases, none":              {seen: Snapshot{Record: recorded(leasesSource, nil)}, status: "fresh"},
-		"leases without a record":   {seen: Snapshot{Leases: []Item[*Lease]{leased("a", 0, 9)}}, status: "fresh", backends: "a"},
-		"leases of a removed":       {seen: Snapshot{Record: recorded(nil, nil), Leases: []Item[*Lease]{leased("a", 0, 9)}}, status: "fresh", backends: "a"},
-		"lease just before its end": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2)}}, now: 1.99, status: "fresh", backends: "a"},
-		"lease at its end, and nobody has ended it": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2)}}, now: 2, status: "stale", backends: "a",
+		"leases, none":                {snapshot: Snapshot{Record: recorded(leasesSource, nil)}, status: "fresh"},
+		"leases without a record":     {snapshot: Snapshot{Leases: []Item[*Lease]{leased("a", 0, 9)}}, status: "fresh", backends: "a"},
+		"leases of a removed service": {snapshot: Snapshot{Record: recorded(nil, nil), Leases: []Item[*Lease]{leased("a", 0, 9)}}, status: "fresh", backends: "a"},
+		"lease just before its end":   {snapshot: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2)}}, now: 1.99, status: "fresh", backends: "a"},
+		"lease at its end, not marked as ended": {snapshot: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2)}}, now: 2, status: "stale", backends: "a",
 			reason: "possibly because of an outage"},
-		"last lease ended, no record": {seen: Snapshot{Leases: []Item[*Lease]{ended(leased("a", 0, 2))}}, now: 2,
+		"last lease ended, no record": {snapshot: Snapshot{Leases: []Item[*Lease]{ended(leased("a", 0, 2))}}, now: 2,
 			status: "fresh"},
-		"one lease not renewed": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30), leased("c", 0, 1)}}, now: 3,
+		"one lease not renewed": {snapshot: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30), leased("c", 0, 1)}}, now: 3,
 			status: "stale", backends: "a b c", age: 2, reason: "possibly because of an outage"},
-		"ended": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{ended(leased("a", 0, 30)), leased("b", 0, 30)}}, status: "fresh", backends: "b"},
-		"leases, blind: who was live then": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30)}},
-			doubt: blind(1), now: 100, status: "stale", backends: "a b", age: 99, reason: "blind"},
-		"leases, blind: who had not renewed by then": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30)}},
-			doubt: blind(3), now: 100, status: "stale", backends: "a b", age: 98, reason: "blind"},
-		"leases, never seen": {seen: Snapshot{Record: recorded(leasesSource, nil)}, doubt: never, now: 1, code: wire.NotResolvedYet},
-		"a lease cannot be read": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 9), unreadable("b")}},
+		"ended": {snapshot: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{ended(leased("a", 0, 30)), leased("b", 0, 30)}}, status: "fresh", backends: "b"},
+		"leases, disconnected: live at the time": {snapshot: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30)}},
+			staleness: disconnected(1), now: 100, status: "stale", backends: "a b", age: 99, reason: "disconnected"},
+		"leases, disconnected: overdue at the time": {snapshot: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 2), leased("b", 0, 30)}},
+			staleness: disconnected(3), now: 100, status: "stale", backends: "a b", age: 98, reason: "disconnected"},
+		"leases, never seen": {snapshot: Snapshot{Record: recorded(leasesSource, nil)}, staleness: never, now: 1, code: wire.NotResolvedYet},
+		"a lease cannot be read": {snapshot: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{leased("a", 0, 9), unreadable("b")}},
 			status: "fresh", backends: "a", incomplete: true, reason: "backend b"},
-		"only a lease that cannot be read": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{unreadable("b")}}, code: wire.CorruptRecord},
-		"an old lease and one that cannot be read": {seen: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{ended(leased("a", 0, 2)), unreadable("b")}}, now: 3,
+		"only a lease that cannot be read": {snapshot: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{unreadable("b")}}, code: wire.CorruptRecord},
+		"an old lease and one that cannot be read": {snapshot: Snapshot{Record: recorded(leasesSource, nil), Leases: []Item[*Lease]{ended(leased("a", 0, 2)), unreadable("b")}}, now: 3,
 			code: wire.CorruptRecord},
 
-		"dns, never":            {seen: Snapshot{Record: recorded(dnsSource, nil)}, code: wire.NotResolvedYet},
-		"dns, first answer due": {seen: Snapshot{Record: recorded(dnsSource, nil), Copied: copyOf(dnsSource, "unresolved", 0, 0, "SERVFAIL")}, code: wire.NotResolvedYet, reason: "SERVFAIL"},
-		"dns, first answer due, nobody asks": {seen: Snapshot{Record: recorded(dnsSource, nil), Copied: gone(copyOf(dnsSource, "unresolved", 0, 0, "SERVFAIL"))},
+		"dns, never":            {snapshot: Snapshot{Record: recorded(dnsSource, nil)}, code: wire.NotResolvedYet},
+		"dns, first answer due": {snapshot: Snapshot{Record: recorded(dnsSource, nil), Copied: publishedAnswer(dnsSource, "unresolved", 0, 0, "SERVFAIL")}, code: wire.NotResolvedYet, reason: "SERVFAIL"},
+		"dns, first answer due, no resolver": {snapshot: Snapshot{Record: recorded(dnsSource, nil), Copied: gone(publishedAnswer(dnsSource, "unresolved", 0, 0, "SERVFAIL"))},
 			code: wire.NotResolvedYet, reason: "no replica"},
-		"dns": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 500, 5*time.Second, "", "a", "c")},
+		"dns": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: publishedAnswer(dnsSource, "fresh", 500, 5*time.Second, "", "a", "c")},
 			now: 1, status: "fresh", backends: "a c", age: 1.5},
-		"dns, said to be empty": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "")},
+		"dns, explicitly empty": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: publishedAnswer(dnsSource, "fresh", 0, 5*time.Second, "")},
 			now: 1, status: "fresh", age: 1},
-		"dns, some kept": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: func() *Item[*Published] {
-			c := copyOf(dnsSource, "fresh", 0, 5*time.Second, "b: SERVFAIL", "a", "b")
+		"dns, some kept": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: func() *Item[*Published] {
+			c := publishedAnswer(dnsSource, "fresh", 0, 5*time.Second, "b: SERVFAIL", "a", "b")
 			c.Value.Complete = false
 			return c
 		}()}, now: 1, status: "fresh", backends: "a b", age: 1, incomplete: true, reason: "b: SERVFAIL"},
-		"dns, TTL over, the next under way": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "", "a")},
+		"dns, TTL over, next query in flight": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: publishedAnswer(dnsSource, "fresh", 0, 5*time.Second, "", "a")},
 			now: 6.5, status: "fresh", backends: "a", age: 6.5},
-		"dns, 2 s after its TTL": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, 5*time.Second, "", "a")},
+		"dns, 2 s after its TTL": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: publishedAnswer(dnsSource, "fresh", 0, 5*time.Second, "", "a")},
 			now: 7, status: "stale", backends: "a", age: 7, reason: "expired and was not refreshed"},
-		"dns, 2 s after its TTL, age counted from the answer": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 6000, 5*time.Second, "", "a")},
+		"dns, 2 s after its TTL, age counted from the answer": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: publishedAnswer(dnsSource, "fresh", 6000, 5*time.Second, "", "a")},
 			now: 1, status: "stale", backends: "a", age: 7, reason: "expired and was not refreshed"},
-		"dns, failing": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "stale", 60_000, 5*time.Second, "SERVFAIL", "a")},
+		"dns, failing": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: publishedAnswer(dnsSource, "stale", 60_000, 5*time.Second, "SERVFAIL", "a")},
 			now: 10, status: "stale", backends: "a", age: 70, reason: "SERVFAIL"},
-		"dns, nobody resolves": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: gone(copyOf(dnsSource, "fresh", 0, time.Minute, "", "a"))},
+		"dns, no resolver": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: gone(publishedAnswer(dnsSource, "fresh", 0, time.Minute, "", "a"))},
 			now: 12, status: "stale", backends: "a", age: 12, reason: "no replica is resolving"},
-		"dns, copy of another source": {seen: Snapshot{Record: recorded(dnsSource, nil), Copied: copyOf(otherSource, "fresh", 0, time.Minute, "", "a")}, code: wire.NotResolvedYet},
-		"dns, copy of another source, remembered": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(otherSource, "fresh", 0, time.Minute, "", "c")},
+		"dns, copy of another source": {snapshot: Snapshot{Record: recorded(dnsSource, nil), Copied: publishedAnswer(otherSource, "fresh", 0, time.Minute, "", "a")}, code: wire.NotResolvedYet},
+		"dns, copy of another source, remembered": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: publishedAnswer(otherSource, "fresh", 0, time.Minute, "", "c")},
 			status: "stale", backends: "a b", age: 60, reason: "no replica is resolving"},
-		"dns, copy cannot be read": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: badCopy}, status: "stale", backends: "a b", age: 60, reason: "no replica is resolving"},
-		"dns, copy never seen":     {seen: Snapshot{Record: recorded(dnsSource, last)}, doubt: never, now: 1, status: "stale", backends: "a b", age: 61, reason: "blind"},
-		"dns, blind": {seen: Snapshot{Record: recorded(dnsSource, last), Copied: copyOf(dnsSource, "fresh", 0, time.Minute, "", "a")}, doubt: blind(9), now: 10,
-			status: "stale", backends: "a", age: 10, reason: "blind"},
-		"dns, blind, first answer due": {seen: Snapshot{Record: recorded(dnsSource, nil)}, doubt: blind(9), now: 10, code: wire.NotResolvedYet, reason: "blind"},
+		"dns, copy cannot be read": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: badPublished}, status: "stale", backends: "a b", age: 60, reason: "no replica is resolving"},
+		"dns, copy never seen":     {snapshot: Snapshot{Record: recorded(dnsSource, last)}, staleness: never, now: 1, status: "stale", backends: "a b", age: 61, reason: "disconnected"},
+		"dns, disconnected": {snapshot: Snapshot{Record: recorded(dnsSource, last), Copied: publishedAnswer(dnsSource, "fresh", 0, time.Minute, "", "a")}, staleness: disconnected(9), now: 10,
+			status: "stale", backends: "a", age: 10, reason: "disconnected"},
+		"dns, disconnected, first answer due": {snapshot: Snapshot{Record: recorded(dnsSource, nil)}, staleness: disconnected(9), now: 10, code: wire.NotResolvedYet, reason: "disconnected"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c.seen.Service = "mgs"
+			c.snapshot.Service = "mgs"
 			now := at(c.now)
-			a, err := Evaluate(c.seen, c.doubt, now)
+			a, err := Evaluate(c.snapshot, c.staleness, now)
 			if c.code != "" {
 				if e := wire.AsError(err); err == nil || e.Code != c.code || !strings.Contains(e.Message, c.reason) {
-					t.Fatalf("got %+v, %v; want %s that says %q", a, err, c.code, c.reason)
+					t.Fatalf("got %+v, %v; want %s containing %q", a, err, c.code, c.reason)
 				} else if c.code == wire.CorruptRecord && (e.Details["bucket"] == nil || e.Details["key"] == nil || e.Details["revision"] == nil) {
-					t.Errorf("details %v lack where it is", e.Details)
+					t.Errorf("details %v lack the location", e.Details)
 				}
 				return
 			}
@@ -167,7 +167,7 @@ func TestJudge(t *testing.T) {
 				t.Errorf("got %s %q complete %t %q; want %s %q complete %t %q", a.Status, names(a.Backends), a.complete, a.reason, c.status, c.backends, !c.incomplete, c.reason)
 			}
 			if a.Status == "fresh" && !c.incomplete && a.reason != "" {
-				t.Errorf("fresh, and a reason: %s", a.reason)
+				t.Errorf("a fresh answer has a reason: %s", a.reason)
 			}
 			if want := time.Duration(c.age * float64(time.Second)); a.age != want || !a.observed.Equal(now.Add(-want)) {
 				t.Errorf("age %v, observed %v before now; want %v", a.age, now.Sub(a.observed), want)
@@ -187,7 +187,7 @@ func TestWithin(t *testing.T) {
 	}
 }
 
-// The answer encodes itself; what it writes must be what the type on the wire reads.
+// The answer's own encoding must decode as a wire.Answer.
 func TestAnswerAsJSON(t *testing.T) {
 	expires := time.Date(2030, 1, 2, 3, 4, 5, 600, time.FixedZone("east", 3600))
 	a := Answer{
@@ -221,8 +221,8 @@ func TestAnswerAsJSON(t *testing.T) {
 	}
 }
 
-// What IsOver tells must be true, or nothing: heartbeats are refused on its word.
-func TestTold_IsOver(t *testing.T) {
+// Expired must never be true for a live lease, because heartbeats are rejected on its result.
+func TestLatestProbe_Expired(t *testing.T) {
 	for _, c := range []struct {
 		what     string
 		lease    Item[*Lease]
@@ -233,12 +233,12 @@ func TestTold_IsOver(t *testing.T) {
 		{"before its end", leased("a", 0, 2), 3, 1.9, false}, {"at its end", leased("a", 0, 2), 3, 2, true},
 		{"another revision", leased("a", 0, 2), 4, 9, false}, {"cannot be read", unreadable("b"), 9, 9, false},
 	} {
-		told := &LatestProbe{Open: RenewalWindow{lastProbe: at(c.now), openedAt: at(-9)}}
-		if got := told.Expired(c.lease, c.revision, at(c.now)); got != c.want {
+		latest := &LatestProbe{Open: RenewalWindow{lastProbe: at(c.now), openedAt: at(-9)}}
+		if got := latest.Expired(c.lease, c.revision, at(c.now)); got != c.want {
 			t.Errorf("%s: %t", c.what, got)
 		}
 		if (*LatestProbe)(nil).Expired(c.lease, c.revision, at(c.now)) {
-			t.Errorf("%s: over, and nobody knows when leases were open", c.what)
+			t.Errorf("%s: expired without any probe", c.what)
 		}
 	}
 }

@@ -9,12 +9,12 @@ import (
 	"muster/wire"
 )
 
-// A confirmation stores when DNS last returned the answer (list of backends) that is saved in a
-// service's durable record, so that lookups can report the age of that answer after all replicas
-// (Muster's server processes) have been down. The other stored data cannot provide this time: the
-// record is written only when the answer changes, and the copy of the answer that is published for
-// clients ([Published]) expires seconds after the last replica stops. A confirmation is a separate,
-// long-lived key in the KV bucket of published answers.
+// A confirmation stores when DNS last returned the answer that is saved in a service's durable
+// record, so that lookups can report the age of that answer after all replicas have been down. The
+// other stored data cannot provide this time: the record is written only when the answer changes,
+// and the copy of the answer that is published for clients ([Published]) expires seconds after the
+// last replica stops. A confirmation is a separate, long-lived key in the KV bucket of published
+// answers.
 const (
 	// confirmInterval is the minimum time between two confirmation writes for a service (3 s). A
 	// confirmation can therefore miss the latest DNS replies, so that the answer appears older than

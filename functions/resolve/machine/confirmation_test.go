@@ -5,25 +5,26 @@ import (
 	"time"
 )
 
-// An answer may hold for an hour. That its confirmation was not stored must not wait for the next one.
-func TestConfirmation_IsTriedUntilItIsStored(t *testing.T) {
+// A DNS answer may be valid for an hour, so a failed confirmation is retried without waiting for
+// the next answer.
+func TestConfirmation_IsRetriedUntilStored(t *testing.T) {
 	var c confirmThrottle
 	observed := time.Unix(1000, 0)
 	now := observed
 	for range 3 {
 		if !c.allow(observed, now) {
-			t.Fatal("it is not tried")
+			t.Fatal("the confirmation was not attempted")
 		}
 		if c.allow(observed, now.Add(confirmInterval-1)) {
-			t.Error("it is tried at once again")
+			t.Error("the confirmation was retried without a delay")
 		}
 		now = now.Add(confirmInterval)
 	}
 	c.confirmed = observed
 	if c.allow(observed, now.Add(time.Hour)) {
-		t.Error("it is stored, and tried again")
+		t.Error("a stored confirmation was retried")
 	}
 	if !c.allow(observed.Add(time.Second), now) {
-		t.Error("a newer one is not stored")
+		t.Error("a newer confirmation was not attempted")
 	}
 }

@@ -7,9 +7,8 @@ import (
 	"muster/wire"
 )
 
-// dnsState accumulates the DNS results for one service. It is maintained by the resolver, the one
-// replica (Muster process) that is elected to query DNS. From this state the resolver derives the
-// service's answer (its list of backends), and publishes that to a key-value bucket.
+// dnsState accumulates the DNS results for one service. From this state the resolver derives the
+// service's answer, and publishes that to a key-value bucket.
 type dnsState struct {
 	hasAnswer  bool // DNS has answered successfully at least once
 	backends   []Backend
@@ -22,9 +21,9 @@ type dnsState struct {
 	failures   int           // number of consecutive failed or partial results
 }
 
-// stateFromRecord returns the initial state for a service without a usable published answer. If r,
-// the service's stored definition, also holds its last known backends, they are served as stale;
-// observed is when DNS last returned them.
+// stateFromRecord returns the initial state for a service without a usable published answer. If the
+// record r holds the service's last known backends, they are served as stale; observed is when DNS
+// last returned them.
 func stateFromRecord(r *Record, observed time.Time) dnsState {
 	s := dnsState{status: wire.StatusUnresolved, reason: "waiting for the first DNS answer"}
 	if a := r.Answer; a != nil {

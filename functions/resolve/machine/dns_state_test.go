@@ -36,7 +36,7 @@ func withGap(r dns.Result, name string) dns.Result {
 	return r
 }
 
-func TestProgress(t *testing.T) {
+func TestDNSState_Apply(t *testing.T) {
 	type step struct {
 		result     dns.Result
 		status     string
@@ -114,7 +114,7 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-func TestProgressGoesOnFromWhatIsStored(t *testing.T) {
+func TestDNSState_ResumesFromTheRecord(t *testing.T) {
 	p := stateFromRecord(&Record{Answer: &Found{Backends: named("a"), Complete: false}}, at(-30))
 	if p.status != "stale" || names(p.backends) != "a" || p.complete || !p.observed.Equal(at(-30)) {
 		t.Errorf("got %+v", p)
@@ -123,7 +123,7 @@ func TestProgressGoesOnFromWhatIsStored(t *testing.T) {
 		t.Errorf("after a failure: %+v", n)
 	}
 	if n := p.apply(result(dns.Absent, 1)); n.status != "stale" || names(n.backends) != "a" {
-		t.Errorf("one absence is believed right after a takeover: %+v", n)
+		t.Errorf("a single absence was trusted after a failover: %+v", n)
 	}
 }
 
@@ -144,7 +144,7 @@ func drawResult(t *rapid.T, second float64) dns.Result {
 	return r
 }
 
-func TestProgressNeverEmptyUnlessItWasSaid(t *testing.T) {
+func TestDNSState_EmptyOnlyIfDNSConfirmsIt(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := stateFromRecord(&Record{}, time.Time{})
 		var before dns.Result
@@ -160,21 +160,21 @@ func TestProgressNeverEmptyUnlessItWasSaid(t *testing.T) {
 				t.Fatalf("a failure changed %+v to %+v", p, n)
 			}
 			if n.status == "fresh" && !n.observed.Equal(r.At) {
-				t.Fatalf("fresh, and last heard at %v instead of %v", n.observed.Sub(start), r.At.Sub(start))
+				t.Fatalf("fresh, and observed at %v instead of %v", n.observed.Sub(start), r.At.Sub(start))
 			}
 			p, before = n, r
 		}
 	})
 }
 
-// A copy that is kept up is as good as the answers that it was made of.
-func TestProgressGoesOnFromACopy(t *testing.T) {
-	c := copyOf(dnsSource, "fresh", 500, 5*time.Second, "", "a", "b")
+// A new resolver resumes from an unexpired published answer, which keeps its status.
+func TestDNSState_ResumesFromThePublishedAnswer(t *testing.T) {
+	c := publishedAnswer(dnsSource, "fresh", 500, 5*time.Second, "", "a", "b")
 	p := stateFromPublished(c.Value, c.Stored)
 	if p.status != "fresh" || names(p.backends) != "a b" || !p.complete || !p.observed.Equal(at(-0.5)) || p.ttl != 5*time.Second || !p.hasAnswer {
 		t.Errorf("got %+v", p)
 	}
 	if n := p.apply(result(dns.Absent, 1)); n.status != "stale" || names(n.backends) != "a b" {
-		t.Errorf("one absence is believed right after a takeover: %+v", n)
+		t.Errorf("a single absence was trusted after a failover: %+v", n)
 	}
 }

@@ -18,8 +18,8 @@ const (
 )
 
 // Lease is the stored registration of one backend of a service, a key in a NATS bucket. Unless the
-// backend renews the lease within its TTL, a replica (`muster serve` process) marks the lease as
-// ended. The zero value means "not registered".
+// backend renews the lease within its TTL, a replica marks the lease as ended. The zero value means
+// "not registered".
 type Lease struct {
 	Address   string         `json:"address"`
 	Lease     string         `json:"lease"`          // the token that identifies the lease holder
@@ -73,8 +73,8 @@ func SameLease(a, b []byte) bool {
 }
 
 // RegisteredAfter reports whether the holder of an encoded lease registered after the given
-// revision of the service's record (its stored definition). Removing a service uses this to keep
-// the leases that were registered after the removal. Renewals do not count as registrations.
+// revision of the service's record. Removing a service uses this to keep the leases that were
+// registered after the removal. Renewals do not count as registrations.
 func RegisteredAfter(value []byte, revision uint64) bool {
 	l, err := DecodeLease(value)
 	return err == nil && l.Under > revision
@@ -139,7 +139,7 @@ func TTLOf(s wire.LeaseTTL) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(string(s))
 	if err != nil || d < minTTL || d > MaxTTL {
-		return 0, wire.Invalid("ttl", "ttl must be %s", s.JSONKind()) // JSONKind describes the valid values
+		return 0, wire.Invalid("ttl", "ttl must be %s", s.JSONKind())
 	}
 	return d, nil
 }

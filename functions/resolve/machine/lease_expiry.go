@@ -7,23 +7,21 @@ import (
 	"muster/wire"
 )
 
-// This file decides when leases expire. A lease is a key in a KV bucket that registers one backend
-// of a service, and that the backend must keep renewing. A lease must not expire because of an
-// outage that prevented its renewal. One of the replicas (the processes that serve service
-// discovery) therefore periodically writes a probe, a value at least as large as a renewal, to one
-// key in the lease bucket. A stored probe shows that renewals could be stored at that time. The
-// probes define the renewal window ([RenewalWindow]), the latest period without an outage.
+// This file decides when leases expire. A lease must not expire because of an outage that prevented
+// its renewal. One of the replicas therefore periodically writes a probe, a value at least as large
+// as a renewal, to one key in the lease bucket. A stored probe shows that renewals could be stored
+// at that time. The probes define the renewal window ([RenewalWindow]), the latest period without
+// an outage.
 
 const (
 	// followerDelay is the minimum extra time that a replica waits before it writes a probe or ends
-	// a lease. The resolver (the replica elected to query DNS) does not wait, so normally only it
-	// writes.
+	// a lease. The resolver does not wait, so normally only it writes.
 	followerDelay = 200 * time.Millisecond
 	// ProbeRetry is the delay before [Expirer.Reconcile] is called again after the write of a probe has
 	// failed, or when the snapshot of the leases may be out of date.
 	ProbeRetry = 100 * time.Millisecond
-	// maxCheckInterval is the longest time between two calls of [Expirer.Reconcile]. It is shorter than
-	// any lease's TTL, so Look sees a new lease before that lease expires.
+	// maxCheckInterval is the longest time between two calls of [Expirer.Reconcile]. It is shorter
+	// than any lease's TTL, so Reconcile sees a new lease before that lease expires.
 	maxCheckInterval = minTTL / 2
 )
 
@@ -40,13 +38,14 @@ type Expirer struct {
 	tooLargeSize    int           // a size known to exceed the bucket's value limit; 0 if none
 }
 
-// NewExpirer returns the Keeper for a replica that started at the given time. rand is a random
+// NewExpirer returns the Expirer for a replica that started at the given time. rand is a random
 // number in [0, 1) that staggers the replicas' writes.
 func NewExpirer(started time.Time, rand float64) Expirer {
 	return Expirer{started: started, delay: followerDelay + time.Duration(rand*float64(followerDelay))}
 }
 
-// LatestProbe is the latest probe that a replica has observed. A nil *Told means that there is none.
+// LatestProbe is the latest probe that a replica has observed. A nil *LatestProbe means that there
+// is none.
 type LatestProbe struct {
 	Open                 // the [RenewalWindow] that the probe reports
 	Revision   uint64    // revision of the probe key
@@ -55,8 +54,8 @@ type LatestProbe struct {
 
 // Observe returns the latest probe after the watch has delivered r, a revision of the probe key.
 // stored is when r was written, on this process's clock. For a delete marker or a redelivered
-// revision Hear returns t itself, so that rereading a probe does not make it appear newer. If r
-// cannot be decoded, Hear returns an error together with a Told whose window is unknown.
+// revision Observe returns t itself, so that rereading a probe does not make it appear newer. If r
+// cannot be decoded, Observe returns an error together with a LatestProbe whose window is unknown.
 func (t *LatestProbe) Observe(r wire.Revision, stored time.Time) (*LatestProbe, error) {
 	if r.Marker || t != nil && t.Revision == r.Revision && t.serverTime.Equal(r.Time) {
 		return t, nil
@@ -92,7 +91,7 @@ type Leases struct {
 type Actions struct {
 	End  []End     // expired leases to mark as ended
 	Tell bool      // write a probe, built with [Expirer.NextProbe]
-	Next time.Time // when to call Look again; ignored if Tell is set
+	Next time.Time // when to call Reconcile again; ignored if Tell is set
 }
 
 // End is the write that marks an expired lease as ended.
@@ -102,17 +101,17 @@ type End struct {
 	Follows uint64 // expected revision of the key, so that a concurrent renewal wins
 }
 
-// Reconcile checks all leases. It returns the Keeper's next state and the actions to execute.
-func (k Expirer) Reconcile(in Leases) (Expirer, Actions) {
+// Reconcile checks all leases. It returns the Expirer's next state and the actions to execute.
+func (e Expirer) Reconcile(in Leases) (Expirer, Actions) {
 	if in.Blind {
-		return k, Actions{Next: in.Now.Add(ProbeRetry)}
+		return e, Actions{Next: in.Now.Add(ProbeRetry)}
 	}
-	delay := k.delay
+	delay := e.delay
 	if in.Resolves {
 		delay = 0
 	}
-	if k.localWindow.lastProbe.IsZero() && in.Told == nil { // No probe exists yet: assume a window since startup.
-		k.localWindow = RenewalWindow{lastProbe: k.started, openedAt: k.started}
+	if e.localWindow.lastProbe.IsZero() && in.Told == nil { // No probe exists yet: assume a window since startup.
+		e.localWindow = RenewalWindow{lastProbe: e.started, openedAt: e.started}
 	}
 	window, next, anyLive, needsProbe, maxUnknownBytes := in.Told.window(), in.Now.Add(maxCheckInterval), false, false, 0
 	var expired []Item[*Lease]
@@ -120,7 +119,6 @@ func (k Expirer) Reconcile(in Leases) (Expirer, Actions) {
 		if l.Gone || l.Err != nil || !l.Value.isLive() { // deleted, corrupt or no longer live
 			continue
 		}
-		// Rest holds the lease's JSON fields that this release does not know.
 		anyLive, maxUnknownBytes = true, max(maxUnknownBytes, len(l.Value.Rest))
 		switch end := window.deadline(l, in.Now).Add(delay); {
 		case in.Now.Before(end):
@@ -132,20 +130,20 @@ func (k Expirer) Reconcile(in Leases) (Expirer, Actions) {
 		}
 	}
 	if !anyLive {
-		k.localWindow = idleWindow(in.Now)
-		return k, Actions{Next: in.Now.Add(maxCheckInterval)}
+		e.localWindow = idleWindow(in.Now)
+		return e, Actions{Next: in.Now.Add(maxCheckInterval)}
 	}
 	// Make the probe as large as the largest renewal. A renewal stores the lease and an idempotency
 	// record for detecting retries. Both contain the unknown JSON fields, so those count twice.
-	if k.probeSize = minProbeSize + 2*maxUnknownBytes; k.tooLargeSize > 0 {
-		k.probeSize = min(k.probeSize, k.tooLargeSize/2)
+	if e.probeSize = minProbeSize + 2*maxUnknownBytes; e.tooLargeSize > 0 {
+		e.probeSize = min(e.probeSize, e.tooLargeSize/2)
 	}
 	probeDue := window.lastProbe.Add(probeInterval + delay)
-	chores := Actions{Tell: needsProbe || !in.Now.Before(probeDue), Next: earlier(next, probeDue)}
+	actions := Actions{Tell: needsProbe || !in.Now.Before(probeDue), Next: earlier(next, probeDue)}
 	if in.Now.Before(probeDue) { // End leases only if no periodic probe is overdue.
-		chores.End = endWrites(expired)
+		actions.End = endWrites(expired)
 	}
-	return k, chores
+	return e, actions
 }
 
 func endWrites(expired []Item[*Lease]) []End {
@@ -176,27 +174,27 @@ type Probe struct {
 
 // NextProbe builds the probe that follows last, which may be nil. now is the current time on this
 // process's clock, and serverNow is the same instant on the NATS server's clock.
-func (k Expirer) NextProbe(last *LatestProbe, now, serverNow time.Time) Probe {
-	w := Probe{Unsure: last == nil || k.revisionUnknown, createdAt: now, Open: last.window().withLocal(k.localWindow, k.lastRejected, now)}
+func (e Expirer) NextProbe(last *LatestProbe, now, serverNow time.Time) Probe {
+	p := Probe{Unsure: last == nil || e.revisionUnknown, createdAt: now, Open: last.window().withLocal(e.localWindow, e.lastRejected, now)}
 	if last != nil {
-		w.Follows = last.Revision
+		p.Follows = last.Revision
 	}
-	w.Value = pad(w.encodeProbe(now, serverNow), k.probeSize)
-	return w
+	p.Value = pad(p.encodeProbe(now, serverNow), e.probeSize)
+	return p
 }
 
-// Stored returns w as the latest probe, after w was stored at the given revision.
-func (w Probe) Stored(revision uint64) *LatestProbe {
-	t := &LatestProbe{Open: w.Open, Revision: revision}
-	t.lastProbe = w.createdAt
+// Stored returns p as the latest probe, after p was stored at the given revision.
+func (p Probe) Stored(revision uint64) *LatestProbe {
+	t := &LatestProbe{Open: p.Open, Revision: revision}
+	t.lastProbe = p.createdAt
 	return t
 }
 
 // ProbeResult is the result of writing a probe.
 type ProbeResult int
 
-// The results of writing a probe. Only Refused counts as an outage, because only it implies that a
-// renewal would have failed too.
+// The results of writing a probe. Only ProbeRefused counts as an outage, because only it implies
+// that a renewal would have failed too.
 const (
 	ProbeStored   ProbeResult = iota + 1 // the probe was stored
 	ProbeConflict                        // the key was changed or removed concurrently, or no reply came
@@ -204,15 +202,15 @@ const (
 	ProbeRefused                         // any other failure, such as a full bucket
 )
 
-// Wrote returns the Keeper's state after an attempt to write probe w.
-func (k Expirer) Wrote(w Probe, fate ProbeResult) Expirer {
-	k.revisionUnknown = fate != ProbeStored
-	switch fate {
+// Wrote returns the Expirer's state after an attempt to write probe p.
+func (e Expirer) Wrote(p Probe, result ProbeResult) Expirer {
+	e.revisionUnknown = result != ProbeStored
+	switch result {
 	case ProbeTooLarge:
-		k.tooLargeSize = len(w.Value)
+		e.tooLargeSize = len(p.Value)
 	case ProbeRefused:
-		k.lastRejected = w.createdAt
+		e.lastRejected = p.createdAt
 	case ProbeStored, ProbeConflict:
 	}
-	return k
+	return e
 }

@@ -10,7 +10,7 @@ import (
 	"muster/wire"
 )
 
-// expirySim simulates replicas that run a [Expirer] over leases that are never renewed, although
+// expirySim simulates replicas that run an [Expirer] over leases that are never renewed, although
 // they could be whenever a replica is up and the server accepts probes. Time passes only in
 // advance.
 type expirySim struct {
@@ -47,126 +47,126 @@ const (
 )
 
 func newExpirySim(t failer, replicas, leases int) *expirySim {
-	k := &expirySim{failer: t, now: at(0), replicas: make([]simReplica, replicas)}
-	for i := range k.replicas {
-		k.start(i)
+	sim := &expirySim{failer: t, now: at(0), replicas: make([]simReplica, replicas)}
+	for i := range sim.replicas {
+		sim.start(i)
 	}
-	k.advance(maxProbeGap) // without a lease
+	sim.advance(maxProbeGap) // without a lease
 	for i := range leases {
-		l := leased(string(rune('A'+i)), k.now.Sub(start).Seconds(), (keeperTTL + time.Duration(i)*keeperStep).Seconds())
-		k.leases, k.renewable = append(k.leases, l), append(k.renewable, 0)
+		l := leased(string(rune('A'+i)), sim.now.Sub(start).Seconds(), (keeperTTL + time.Duration(i)*keeperStep).Seconds())
+		sim.leases, sim.renewable = append(sim.leases, l), append(sim.renewable, 0)
 	}
-	return k
+	return sim
 }
 
 // start starts replica i and delivers the latest stored probe to it.
-func (k *expirySim) start(i int) {
-	k.replicas[i] = simReplica{Expirer: NewExpirer(k.now, 0), up: true}
-	if k.probe != nil {
-		k.deliverProbe(i)
+func (sim *expirySim) start(i int) {
+	sim.replicas[i] = simReplica{Expirer: NewExpirer(sim.now, 0), up: true}
+	if sim.probe != nil {
+		sim.deliverProbe(i)
 	}
 }
 
-func (k *expirySim) deliverProbe(i int) {
-	told, err := k.replicas[i].latestProbe.Observe(*k.probe, k.probe.Time)
+func (sim *expirySim) deliverProbe(i int) {
+	latest, err := sim.replicas[i].latestProbe.Observe(*sim.probe, sim.probe.Time)
 	if err != nil {
-		k.Fatalf("%v", err)
+		sim.Fatalf("%v", err)
 	}
-	k.replicas[i].latestProbe = told
+	sim.replicas[i].latestProbe = latest
 }
 
 // advance moves the clock forward by d in steps, and runs every live replica at each step.
-func (k *expirySim) advance(d time.Duration) {
-	for end := k.now.Add(d); k.now.Before(end); {
-		k.now = k.now.Add(keeperStep)
-		up := slices.ContainsFunc(k.replicas, func(r simReplica) bool { return r.up })
-		for i := range k.renewable {
-			if up && k.rejects == rejectNone {
-				k.renewable[i] += keeperStep
-				if k.gap <= maxProbeGap { // An outage this short may go unnoticed.
-					k.renewable[i] += k.gap
+func (sim *expirySim) advance(d time.Duration) {
+	for end := sim.now.Add(d); sim.now.Before(end); {
+		sim.now = sim.now.Add(keeperStep)
+		up := slices.ContainsFunc(sim.replicas, func(r simReplica) bool { return r.up })
+		for i := range sim.renewable {
+			if up && sim.rejects == rejectNone {
+				sim.renewable[i] += keeperStep
+				if sim.gap <= maxProbeGap { // An outage this short may go unnoticed.
+					sim.renewable[i] += sim.gap
 				}
 			}
 		}
-		if k.gap += keeperStep; up && k.rejects == rejectNone {
-			k.gap = 0
+		if sim.gap += keeperStep; up && sim.rejects == rejectNone {
+			sim.gap = 0
 		}
-		for i := range k.replicas {
-			if k.replicas[i].up {
-				k.runReplica(i)
+		for i := range sim.replicas {
+			if sim.replicas[i].up {
+				sim.runReplica(i)
 			}
 		}
 	}
 }
 
-func (k *expirySim) runReplica(i int) {
-	r := &k.replicas[i]
-	next, chores := r.Reconcile(Leases{All: slices.Values(k.leases), Told: r.latestProbe, Resolves: i == 0, Now: k.now})
+func (sim *expirySim) runReplica(i int) {
+	r := &sim.replicas[i]
+	next, actions := r.Reconcile(Leases{All: slices.Values(sim.leases), Told: r.latestProbe, Resolves: i == 0, Now: sim.now})
 	r.Expirer = next
-	for _, end := range chores.End {
-		at := slices.IndexFunc(k.leases, func(l Item[*Lease]) bool { return l.Key == end.Key })
-		if l := k.leases[at]; k.renewable[at] < l.Value.ttl {
-			k.Fatalf("%s is ended after %v in which it could be renewed, of %v", l.Key, k.renewable[at], l.Value.ttl)
+	for _, end := range actions.End {
+		at := slices.IndexFunc(sim.leases, func(l Item[*Lease]) bool { return l.Key == end.Key })
+		if l := sim.leases[at]; sim.renewable[at] < l.Value.ttl {
+			sim.Fatalf("%s was ended after %v of renewable time, with a TTL of %v", l.Key, sim.renewable[at], l.Value.ttl)
 		}
-		if k.rejects != rejectAll {
-			k.leases, k.renewable = slices.Delete(slices.Clone(k.leases), at, at+1), slices.Delete(k.renewable, at, at+1)
+		if sim.rejects != rejectAll {
+			sim.leases, sim.renewable = slices.Delete(slices.Clone(sim.leases), at, at+1), slices.Delete(sim.renewable, at, at+1)
 		}
 	}
-	if !chores.Tell {
+	if !actions.Tell {
 		return
 	}
-	probe := r.NextProbe(r.latestProbe, k.now, k.now)
-	if k.rejects != rejectNone {
+	probe := r.NextProbe(r.latestProbe, sim.now, sim.now)
+	if sim.rejects != rejectNone {
 		r.Expirer = r.Wrote(probe, ProbeRefused)
 		return
 	}
-	k.revision++
-	k.probe = &wire.Revision{Key: wire.KeyOpen, Revision: k.revision, Value: probe.Value, Time: k.now}
+	sim.revision++
+	sim.probe = &wire.Revision{Key: wire.KeyOpen, Revision: sim.revision, Value: probe.Value, Time: sim.now}
 	r.Expirer = r.Wrote(probe, ProbeStored)
-	for i := range k.replicas {
-		if k.replicas[i].up {
-			k.deliverProbe(i)
+	for i := range sim.replicas {
+		if sim.replicas[i].up {
+			sim.deliverProbe(i)
 		}
 	}
 }
 
 // runEvents runs n events selected by choose. It then ends all faults and verifies that every lease
 // eventually expires.
-func (k *expirySim) runEvents(n int, choose choice) {
+func (sim *expirySim) runEvents(n int, choose choice) {
 	for range n {
 		switch e := choose(int(numRejectModes) + 2); {
 		case e < int(numRejectModes):
-			k.rejects = rejectMode(e)
+			sim.rejects = rejectMode(e)
 		case e == int(numRejectModes): // Stop or restart a replica.
-			if i := choose(len(k.replicas)); k.replicas[i].up {
-				k.replicas[i].up = false
+			if i := choose(len(sim.replicas)); sim.replicas[i].up {
+				sim.replicas[i].up = false
 			} else {
-				k.start(i)
+				sim.start(i)
 			}
 		}
-		k.advance([]time.Duration{keeperStep, 3 * time.Second}[choose(2)])
+		sim.advance([]time.Duration{keeperStep, 3 * time.Second}[choose(2)])
 	}
-	k.rejects = rejectNone
-	k.start(0)
+	sim.rejects = rejectNone
+	sim.start(0)
 	longest := time.Duration(0)
-	for _, l := range k.leases {
+	for _, l := range sim.leases {
 		longest = max(longest, l.Value.ttl)
 	}
-	k.advance(2*longest + 2*maxProbeGap)
-	if len(k.leases) > 0 {
-		k.Fatalf("%s has not expired", k.leases[0].Key)
+	sim.advance(2*longest + 2*maxProbeGap)
+	if len(sim.leases) > 0 {
+		sim.Fatalf("%s has not expired", sim.leases[0].Key)
 	}
 }
 
-// In every order in which replicas start and end and the server takes writes, only some or none: a lease is ended only by time in which it
-// could have been renewed, and it is ended.
-func TestKeeper_InEveryOrder(t *testing.T) {
+// Replicas start and stop, and the server accepts all, some or no writes, in every order. Only time
+// in which a lease could be renewed counts towards its expiry, and every lease eventually ends.
+func TestExpirer_InEveryOrder(t *testing.T) {
 	t.Parallel()
 	n := forEachPath(func(choose choice) { newExpirySim(t, 2, 2).runEvents(3, choose) })
 	t.Logf("%d orders", n)
 }
 
-func TestKeeper_FiftyInAnyOrder(t *testing.T) {
+func TestExpirer_FiftyInAnyOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		newExpirySim(t, rapid.IntRange(1, 50).Draw(t, "replicas"), 50).runEvents(rapid.IntRange(1, 30).Draw(t, "events"), randomChoice(t))

@@ -22,21 +22,21 @@ func TestLease(t *testing.T) {
 		token  string
 		ends   float64
 	}{
-		"register the first":            {&Lease{}, func(l *Lease) bool { return l.Register("", "t2", "[fd00::2]:80", time.Minute, at(5)) }, true, "t2", 65},
-		"register over a live one":      {given(), func(l *Lease) bool { return l.Register("", "t2", "[fd00::2]:80", time.Minute, at(5)) }, true, "t2", 65},
-		"register over an ended one":    {over(), func(l *Lease) bool { return l.Register("", "t2", "[fd00::2]:80", time.Minute, at(5)) }, true, "t2", 65},
-		"register, going on":            {given(), func(l *Lease) bool { return l.Register("t1", "t2", "[fd00::2]:80", time.Minute, at(5)) }, true, "t1", 65},
-		"register with another's":       {given(), func(l *Lease) bool { return l.Register("t0", "t2", "[fd00::2]:80", time.Minute, at(5)) }, false, "t1", 10},
-		"register with one never given": {&Lease{}, func(l *Lease) bool { return l.Register("t0", "t2", "[fd00::2]:80", time.Minute, at(5)) }, false, "", 0},
-		"register with an ended one":    {over(), func(l *Lease) bool { return l.Register("t1", "t2", "[fd00::2]:80", time.Minute, at(5)) }, false, "t1", 10},
-		"renew":                         {given(), func(l *Lease) bool { return l.Renew("t1", at(5)) }, true, "t1", 15},
-		"renew with another's":          {given(), func(l *Lease) bool { return l.Renew("t0", at(5)) }, false, "t1", 10},
-		"renew nothing":                 {&Lease{}, func(l *Lease) bool { return l.Renew("", at(5)) }, false, "", 0},
-		"renew an ended one":            {over(), func(l *Lease) bool { return l.Renew("t1", at(5)) }, false, "t1", 10},
-		"end":                           {given(), func(l *Lease) bool { return l.End("t1") }, true, "t1", 10},
-		"end with another's":            {given(), func(l *Lease) bool { return l.End("t0") }, false, "t1", 10},
-		"end nothing":                   {&Lease{}, func(l *Lease) bool { return l.End("") }, false, "", 0},
-		"end twice":                     {over(), func(l *Lease) bool { return l.End("t1") }, false, "t1", 10},
+		"register the first":             {&Lease{}, func(l *Lease) bool { return l.Register("", "t2", "[fd00::2]:80", time.Minute, at(5)) }, true, "t2", 65},
+		"register over a live one":       {given(), func(l *Lease) bool { return l.Register("", "t2", "[fd00::2]:80", time.Minute, at(5)) }, true, "t2", 65},
+		"register over an ended one":     {over(), func(l *Lease) bool { return l.Register("", "t2", "[fd00::2]:80", time.Minute, at(5)) }, true, "t2", 65},
+		"register with the same token":   {given(), func(l *Lease) bool { return l.Register("t1", "t2", "[fd00::2]:80", time.Minute, at(5)) }, true, "t1", 65},
+		"register with another token":    {given(), func(l *Lease) bool { return l.Register("t0", "t2", "[fd00::2]:80", time.Minute, at(5)) }, false, "t1", 10},
+		"register with an unknown token": {&Lease{}, func(l *Lease) bool { return l.Register("t0", "t2", "[fd00::2]:80", time.Minute, at(5)) }, false, "", 0},
+		"register with an ended one":     {over(), func(l *Lease) bool { return l.Register("t1", "t2", "[fd00::2]:80", time.Minute, at(5)) }, false, "t1", 10},
+		"renew":                          {given(), func(l *Lease) bool { return l.Renew("t1", at(5)) }, true, "t1", 15},
+		"renew with another token":       {given(), func(l *Lease) bool { return l.Renew("t0", at(5)) }, false, "t1", 10},
+		"renew nothing":                  {&Lease{}, func(l *Lease) bool { return l.Renew("", at(5)) }, false, "", 0},
+		"renew an ended one":             {over(), func(l *Lease) bool { return l.Renew("t1", at(5)) }, false, "t1", 10},
+		"end":                            {given(), func(l *Lease) bool { return l.End("t1") }, true, "t1", 10},
+		"end with another token":         {given(), func(l *Lease) bool { return l.End("t0") }, false, "t1", 10},
+		"end nothing":                    {&Lease{}, func(l *Lease) bool { return l.End("") }, false, "", 0},
+		"end twice":                      {over(), func(l *Lease) bool { return l.End("t1") }, false, "t1", 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			given := *c.before
@@ -47,7 +47,7 @@ func TestLease(t *testing.T) {
 			}
 			if !c.ok {
 				if now := string(Encode(l)); now != was {
-					t.Errorf("refused, and changed to %s", now)
+					t.Errorf("refused, but the lease changed to %s", now)
 				}
 				return
 			}
@@ -55,7 +55,7 @@ func TestLease(t *testing.T) {
 				t.Errorf("lease %s until %v, want %s until %v", l.Lease, l.ExpiresAt.Sub(start), c.token, c.ends)
 			}
 			if c.before.Rest != nil && string(l.Rest) != string(c.before.Rest) {
-				t.Errorf("members that we do not know became %s", l.Rest)
+				t.Errorf("the unknown fields became %s", l.Rest)
 			}
 			want := l.ttl + leaseRetention
 			if l.Ended {
@@ -68,7 +68,7 @@ func TestLease(t *testing.T) {
 	}
 }
 
-func TestLeaseKeepsWhatItDoesNotKnow(t *testing.T) {
+func TestLeasePreservesUnknownFields(t *testing.T) {
 	l, err := DecodeLease([]byte(`{"address":"[fd00::1]:80","lease":"t","ttl":"10s","expires_at":"2030-01-01T00:00:00Z","n":9007199254740993,"o":{"b":1,"a":[2]}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func TestLeaseKeepsWhatItDoesNotKnow(t *testing.T) {
 	}
 }
 
-func TestLeaseThatCannotBeRead(t *testing.T) {
+func TestMalformedLeaseIsRejected(t *testing.T) {
 	for _, value := range []string{
 		``, `null`, `7`, `[]`, `{}`, `{"lease":"t","ttl":"10s"}`, `{"address":"[fd00::1]:80","lease":"t"}`,
 		`{"address":"[fd00::1]:80","lease":"t","ttl":"999ms"}`, `{"address":"[fd00::1]:80","lease":"t","ttl":"61m"}`, `{"address":"[fd00::1]:80","lease":"t","ttl":10}`,
@@ -105,18 +105,19 @@ func TestTTL(t *testing.T) {
 	}
 }
 
-// Who lost a name to another one is told so; who lost a lease otherwise is to register again.
-func TestErrExpired_TellsWhoWasReplaced(t *testing.T) {
+// The error tells a backend if another process has taken its name, and otherwise advises
+// registering again.
+func TestErrExpired_ReportsAReplacement(t *testing.T) {
 	held := &Lease{Lease: "t1"}
 	for what, c := range map[string]struct {
 		lease *Lease
 		over  bool
 		taken bool
 	}{
-		"another one holds it": {held, false, true},
-		"another one held it":  {held, true, false},
-		"another one ended it": {&Lease{Lease: "t1", Ended: true}, false, false},
-		"nobody holds it":      {&Lease{}, false, false},
+		"another holder":          {held, false, true},
+		"another holder, expired": {held, true, false},
+		"another holder, ended":   {&Lease{Lease: "t1", Ended: true}, false, false},
+		"no holder":               {&Lease{}, false, false},
 	} {
 		e := wire.AsError(c.lease.ErrExpired("mgs", "mgs0", c.over))
 		if e.Code != wire.LeaseExpired || e.Details["taken"] != c.taken || strings.Contains(e.Message, "another") != c.taken {

@@ -7,9 +7,8 @@ import (
 	"muster/wire"
 )
 
-// Write is an instruction to store a service's answer: the list of backends that its source, such
-// as DNS, has produced. The resolver (the one Muster process, or replica, that is elected to query
-// DNS and publish answers) executes up to three writes to NATS KV buckets, in this order:
+// Write is an instruction to store a service's answer. The resolver executes up to three writes to
+// NATS KV buckets, in this order:
 //
 //  1. the durable service record, if the set of backends has changed;
 //  2. the published answer ([Published]), an expiring key that replicas and clients watch;
@@ -36,7 +35,7 @@ func (w *Write) Copy(now time.Time) []byte {
 	c := w.published
 	age := w.age + now.Sub(w.createdAt)
 	c.AgeMS = age.Milliseconds()
-	// Lasts returns the answer's TTL, and wire.FreshFor is a grace period after it.
+	// FreshFor is a grace period after the answer's TTL.
 	if ttl, err := c.Lasts(); err == nil && c.Source == wire.SourceDNS && c.Status == wire.StatusFresh && age > ttl+wire.FreshFor {
 		c.Status, c.Reason = wire.StatusStale, cmp.Or(c.Reason, "the DNS answer expired and was not refreshed")
 	}
@@ -57,7 +56,7 @@ type Stored struct {
 
 // publish returns the next state of the service, and a Write for answer a. in is the resolver's
 // current snapshot of the service. The Write is nil if none is needed, another one is in flight, or
-// this replica is no longer the resolver (in.Held is false).
+// this replica is no longer the resolver.
 func (s Service) publish(a Answer, in Observation) (Service, *Write) {
 	set := Found{Backends: a.Backends, Complete: a.complete, ObservedAt: a.observed.UTC()}
 	if s.writing || !in.Held || !s.needsWrite(a, set, in.Now) {

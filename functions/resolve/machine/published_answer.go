@@ -9,10 +9,10 @@ import (
 	"muster/wire"
 )
 
-// Published is a service's published answer: a copy of its service discovery answer (its backends) at
-// the time of writing, with the age and TTL that readers need to decide later whether the answer is
-// still fresh. One elected Muster server process writes it to the key-value bucket
-// [wire.BucketResolved] every few seconds. The key expires if no process rewrites it.
+// Published is a service's published answer: a copy of its answer at the time of writing, with the
+// age and TTL that readers need to decide later whether the answer is still fresh. The resolver
+// writes it to the key-value bucket [wire.BucketResolved] every few seconds. The key expires if no
+// process rewrites it.
 type Published struct {
 	wire.Copy[Backend]
 

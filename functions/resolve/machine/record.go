@@ -14,16 +14,14 @@ import (
 	"muster/wire"
 )
 
-// Record is the durable record of a service in service discovery: the source of its backends and
-// the last answer (set of backends) from that source. The source is DNS, a static list, or leases,
-// which backends register and renew themselves. A record without a source is the tombstone of a
-// removed service.
+// Record is the durable record of a service: the source of its backends and the last answer from
+// that source. A record without a source is the tombstone of a removed service.
 type Record struct {
 	Source *wire.Source   `json:"source,omitzero"`
 	Answer *Found         `json:"answer,omitzero"` // nil until the source has produced an answer
 	Rest   jsontext.Value `json:",embed"`          // unknown JSON fields, preserved when rewriting
 
-	sourceID string // SourceOf(Source)
+	sourceID string // SourceID(Source)
 }
 
 // Found is a set of backends that a source has produced.

@@ -10,41 +10,41 @@ import (
 func TestRecord(t *testing.T) {
 	r := &Record{}
 	if !r.Define(dnsSource, start) || r.Define(&wire.Source{DNS: &wire.DNSSource{Name: dnsSource.DNS.Name}}, start) {
-		t.Error("an equal source is no change, a new one is")
+		t.Error("only a new source must count as a change")
 	}
 	of := r.sourceID
 	if !r.Answered(of, Found{Backends: named("a"), Complete: true}) || r.Answered(of, Found{Backends: named("a"), Complete: true, ObservedAt: at(9)}) {
-		t.Error("an equal answer is no change, a new one is")
+		t.Error("only a new answer must count as a change")
 	}
 	expires := at(5)
 	same := named("a")
 	same[0].ExpiresAt = &expires
 	if r.Answered(of, Found{Backends: same, Complete: true}) {
-		t.Error("a refresh is no change")
+		t.Error("a refresh counted as a change")
 	}
 	if !r.Answered(of, Found{Backends: same, Complete: false}) || r.Answer.Backends[0].ExpiresAt != nil {
-		t.Error("an incomplete answer is another one, and what moves with each refresh is not stored")
+		t.Error("an incomplete answer must count as a change, and expiry times must not be stored")
 	}
 	if r.Answered("another", Found{Backends: named("b")}) || names(r.Answer.Backends) != "a" {
-		t.Error("the answer of another source was taken")
+		t.Error("the answer of another source was saved")
 	}
 	withServers := &wire.Source{DNS: &wire.DNSSource{Name: dnsSource.DNS.Name, Servers: []string{"[::1]:53"}}}
 	if !r.Define(withServers, start) || r.Answer != nil || r.sourceID == of {
-		t.Error("other servers are another source, and its answer is not there yet")
+		t.Error("other servers must count as a new source, without an answer")
 	}
 	if !r.Define(staticSource, start) || names(r.Answer.Backends) != "mgs0 mgs1" {
-		t.Errorf("a static list is its answer: %+v", r.Answer)
+		t.Errorf("a static list must be its own answer: %+v", r.Answer)
 	}
 	r.Remove()
 	if r.Source != nil || r.Answer != nil || r.Answered("", Found{}) {
-		t.Errorf("removed, and still %+v", r)
+		t.Errorf("after Remove, the record is %+v", r)
 	}
 	if !r.Define(staticSource, start) {
-		t.Error("what was removed cannot be defined again")
+		t.Error("a removed service cannot be defined again")
 	}
 }
 
-func TestRecordKeepsWhatItDoesNotKnow(t *testing.T) {
+func TestRecordPreservesUnknownFields(t *testing.T) {
 	r, err := DecodeRecord([]byte(`{"n":9007199254740993,"source":{"leases":{}},"o":{"b":1,"a":[2]}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestRecordKeepsWhatItDoesNotKnow(t *testing.T) {
 	}
 }
 
-func TestRecordThatCannotBeRead(t *testing.T) {
+func TestMalformedRecordIsRejected(t *testing.T) {
 	for _, value := range []string{``, `7`, `[]`, `{"source":{}}`, `{"source":{"consul":{}}}`, `{"source":7}`, `{"source":{"static":[]}}`, `{"answer":{"backends":{}}}`, `{"source":{"dns":{"name":1}}}`} {
 		if r, err := DecodeRecord([]byte(value)); err == nil {
 			t.Errorf("%s was read as %+v", value, r)
@@ -67,7 +67,7 @@ func TestRecordThatCannotBeRead(t *testing.T) {
 	}
 }
 
-func TestCopied(t *testing.T) {
+func TestDecodePublished(t *testing.T) {
 	c, err := DecodePublished([]byte(`{"status":"fresh","ttl":"5s","backends":[{"name":"a","address":"[fd00::1]:80"}],"new_member":1}`))
 	if err != nil || c.ttl.Seconds() != 5 || names(c.Backends) != "a" {
 		t.Errorf("got %+v, %v", c, err)
@@ -79,8 +79,8 @@ func TestCopied(t *testing.T) {
 	}
 }
 
-// What is written panics on nothing: that would end the process, and whichever takes over.
-func TestEncodeOfWhatIsNotText(t *testing.T) {
+// Encode must not panic on invalid UTF-8, because that would crash the resolver and each successor.
+func TestEncodeAcceptsInvalidUTF8(t *testing.T) {
 	c, err := DecodePublished(Encode(&Published{Copy: wire.Copy[Backend]{Status: "stale", Reason: "server caf\xe9 refused"}}))
 	if err != nil || c.Reason != "server caf\uFFFD refused" {
 		t.Errorf("got %+v, %v", c, err)

@@ -8,13 +8,12 @@ import (
 	"github.com/go-json-experiment/json"
 )
 
-// A backend (an instance of a service) stays registered by renewing a lease in a NATS bucket,
-// through any replica (control plane process). Only time during which the lease could be renewed
-// counts towards its expiry. This file tracks that time as a renewal window, which is open while a
-// replica is running and NATS stores its writes. As long as any lease exists, one of the replicas
-// writes a probe (a test write) to a key in the lease bucket every probeInterval. A gap of more than
-// maxProbeGap is an outage, during which the window is closed. Each probe summarizes the window, so
-// a replica that starts later needs only the latest probe.
+// Only time during which a lease could be renewed counts towards its expiry. This file tracks that
+// time as a renewal window, which is open while a replica is running and NATS stores its writes. As
+// long as any lease exists, one of the replicas writes a probe (a test write) to a key in the lease
+// bucket every probeInterval. A gap of more than maxProbeGap is an outage, during which the window
+// is closed. Each probe summarizes the window, so a replica that starts later needs only the latest
+// probe.
 //
 // A probe must fail whenever a renewal would fail for lack of space. A full bucket may accept a
 // small value and reject a large one, or accept a value that is no larger than the one it replaces.
@@ -34,8 +33,8 @@ type probeValue struct {
 	Sent     time.Time `json:"sent,omitzero"`     // when the probe was sent, on the NATS server's clock
 }
 
-// RenewalWindow is the renewal window: the latest period during which leases could be renewed. Its times are
-// on this process's clock. The zero value means that no such period is known.
+// RenewalWindow is the latest period during which leases could be renewed. Its times are on this
+// process's clock. The zero value means that no such period is known.
 type RenewalWindow struct {
 	lastProbe time.Time // when the latest probe was stored
 	openedAt  time.Time // when the current window opened
@@ -55,25 +54,25 @@ func decodeProbe(value []byte, stored, serverTime time.Time) (RenewalWindow, err
 	if !v.Sent.IsZero() && gap > maxProbeGap {
 		return RenewalWindow{lastProbe: stored, openedAt: stored, closedAt: stored.Add(-gap)}, nil
 	}
-	o := RenewalWindow{lastProbe: stored, openedAt: stored.Add(-time.Duration(max(v.OpenMS, 0)) * time.Millisecond)}
+	w := RenewalWindow{lastProbe: stored, openedAt: stored.Add(-time.Duration(max(v.OpenMS, 0)) * time.Millisecond)}
 	if v.ClosedMS > 0 {
-		o.closedAt = o.openedAt.Add(-time.Duration(v.ClosedMS) * time.Millisecond)
+		w.closedAt = w.openedAt.Add(-time.Duration(v.ClosedMS) * time.Millisecond)
 	}
-	return o, nil
+	return w, nil
 }
 
 // asOf returns the window at time now. If the latest probe is too old, the window closed at that
 // probe and can reopen no earlier than now.
-func (o RenewalWindow) asOf(now time.Time) RenewalWindow {
-	if now.Sub(o.lastProbe) <= maxProbeGap {
-		return o
+func (w RenewalWindow) asOf(now time.Time) RenewalWindow {
+	if now.Sub(w.lastProbe) <= maxProbeGap {
+		return w
 	}
-	return o.reopen(now)
+	return w.reopen(now)
 }
 
 // reopen returns a window that opens at now, after an outage that began at the latest probe.
-func (o RenewalWindow) reopen(now time.Time) RenewalWindow {
-	return RenewalWindow{lastProbe: o.lastProbe, openedAt: now, closedAt: o.lastProbe}
+func (w RenewalWindow) reopen(now time.Time) RenewalWindow {
+	return RenewalWindow{lastProbe: w.lastProbe, openedAt: now, closedAt: w.lastProbe}
 }
 
 // idleWindow returns the window that a replica assumes when it observes no live lease at time now,
@@ -83,30 +82,30 @@ func idleWindow(now time.Time) RenewalWindow {
 	return RenewalWindow{lastProbe: now, openedAt: now.Add(-maxProbeGap)}
 }
 
-// withLocal returns the window to report in a new probe. It combines o, the window of the latest
+// withLocal returns the window to report in a new probe. It combines w, the window of the latest
 // probe, with this replica's own observations. local is the replica's idleWindow from when it last
 // observed no leases, and lastRejected is when the NATS server last rejected a probe from this
 // replica. A rejection after the latest stored probe counts as an outage.
-func (o RenewalWindow) withLocal(local RenewalWindow, lastRejected, now time.Time) RenewalWindow {
-	if local.lastProbe.After(o.lastProbe) { // No probes are written while there are no leases.
-		o = local
+func (w RenewalWindow) withLocal(local RenewalWindow, lastRejected, now time.Time) RenewalWindow {
+	if local.lastProbe.After(w.lastProbe) { // No probes are written while there are no leases.
+		w = local
 	}
-	if lastRejected.After(o.lastProbe) {
-		return o.reopen(now)
+	if lastRejected.After(w.lastProbe) {
+		return w.reopen(now)
 	}
-	return o.asOf(now)
+	return w.asOf(now)
 }
 
 // encodeProbe encodes the window as a probe. serverNow is now on the NATS server's clock.
-func (o RenewalWindow) encodeProbe(now, serverNow time.Time) []byte {
+func (w RenewalWindow) encodeProbe(now, serverNow time.Time) []byte {
 	v := probeValue{Sent: serverNow}
-	if !o.lastProbe.IsZero() {
-		v.QuietMS = now.Sub(o.lastProbe).Milliseconds()
+	if !w.lastProbe.IsZero() {
+		v.QuietMS = now.Sub(w.lastProbe).Milliseconds()
 	}
-	o = o.asOf(now)
-	v.OpenMS = now.Sub(o.openedAt).Milliseconds()
-	if !o.closedAt.IsZero() {
-		v.ClosedMS = o.openedAt.Sub(o.closedAt).Milliseconds()
+	w = w.asOf(now)
+	v.OpenMS = now.Sub(w.openedAt).Milliseconds()
+	if !w.closedAt.IsZero() {
+		v.ClosedMS = w.openedAt.Sub(w.closedAt).Milliseconds()
 	}
 	return Encode(v)
 }
@@ -120,30 +119,30 @@ func pad(value []byte, size int) []byte {
 // since then, the lease expires after its TTL. Otherwise the lease gets, from the reopening, the
 // time it had left when the window closed plus one full TTL, because the backend may need that long
 // to notice that the outage is over.
-func (o RenewalWindow) expiry(stored time.Time, ttl time.Duration) time.Time {
-	if !stored.Before(o.openedAt) {
+func (w RenewalWindow) expiry(stored time.Time, ttl time.Duration) time.Time {
+	if !stored.Before(w.openedAt) {
 		return stored.Add(ttl)
 	}
 	left := ttl
-	if !o.closedAt.IsZero() {
-		left = min(max(ttl-o.closedAt.Sub(stored), 0), ttl)
+	if !w.closedAt.IsZero() {
+		left = min(max(ttl-w.closedAt.Sub(stored), 0), ttl)
 	}
-	return o.openedAt.Add(left + ttl)
+	return w.openedAt.Add(left + ttl)
 }
 
 // deadline returns when lease l should be ended, given the information available at time now. While
 // the window is closed, the result is always in the future.
-func (o RenewalWindow) deadline(l Item[*Lease], now time.Time) time.Time {
+func (w RenewalWindow) deadline(l Item[*Lease], now time.Time) time.Time {
 	end := l.Stored.Add(l.Value.ttl) // Stored is the time of the last renewal
 	if now.Before(end) {
 		return end
 	}
-	return o.asOf(now).expiry(l.Stored, l.Value.ttl)
+	return w.asOf(now).expiry(l.Stored, l.Value.ttl)
 }
 
 // isExpired reports whether the deadline of lease l has passed and a probe was stored at or after
 // the deadline, which proves that the backend could have renewed the lease.
-func (o RenewalWindow) isExpired(l Item[*Lease], now time.Time) bool {
-	end := o.deadline(l, now)
-	return !now.Before(end) && !o.lastProbe.Before(end)
+func (w RenewalWindow) isExpired(l Item[*Lease], now time.Time) bool {
+	end := w.deadline(l, now)
+	return !now.Before(end) && !w.lastProbe.Before(end)
 }

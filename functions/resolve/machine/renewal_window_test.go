@@ -7,68 +7,69 @@ import (
 	"pgregory.net/rapid"
 )
 
-// What is stored of when leases were open means the same to whoever reads it later.
-func TestOpen(t *testing.T) {
+// A window gives each lease the same deadline before and after it is encoded as a probe.
+func TestRenewalWindow_Deadline(t *testing.T) {
 	second := time.Second
 	for what, c := range map[string]struct {
 		open        RenewalWindow
 		stored, now float64
 		ttl         time.Duration
-		end         float64 // from when on the lease is over; -1: not for now
+		end         float64 // when the lease expires; -1 if it cannot expire yet
 	}{
 		"open all along":                       {RenewalWindow{lastProbe: at(9), openedAt: at(0)}, 5, 9, 3 * second, 8},
-		"the last word is some time ago":       {RenewalWindow{lastProbe: at(7), openedAt: at(0)}, 5, 9, 3 * second, 8},
-		"closed since the last word":           {RenewalWindow{lastProbe: at(6), openedAt: at(0)}, 5, 9, 3 * second, -1},
-		"never heard of":                       {RenewalWindow{}, 5, 9, 3 * second, -1},
+		"the last probe is 2 s old":            {RenewalWindow{lastProbe: at(7), openedAt: at(0)}, 5, 9, 3 * second, 8},
+		"closed since the last probe":          {RenewalWindow{lastProbe: at(6), openedAt: at(0)}, 5, 9, 3 * second, -1},
+		"no probe":                             {RenewalWindow{}, 5, 9, 3 * second, -1},
 		"closed when 1 s was left":             {RenewalWindow{lastProbe: at(20), openedAt: at(20), closedAt: at(7)}, 5, 20, 3 * second, 24},
 		"closed as it was stored":              {RenewalWindow{lastProbe: at(20), openedAt: at(20), closedAt: at(5)}, 5, 20, 3 * second, 26},
-		"closed when it was over, not ended":   {RenewalWindow{lastProbe: at(20), openedAt: at(20), closedAt: at(9)}, 5, 20, 3 * second, 23},
-		"closed, nobody knows since when":      {RenewalWindow{lastProbe: at(20), openedAt: at(20)}, 5, 20, 3 * second, 26},
-		"renewed since they are open again":    {RenewalWindow{lastProbe: at(24), openedAt: at(20), closedAt: at(7)}, 20, 24, 3 * second, 23},
+		"closed after the TTL had passed":      {RenewalWindow{lastProbe: at(20), openedAt: at(20), closedAt: at(9)}, 5, 20, 3 * second, 23},
+		"closed since an unknown time":         {RenewalWindow{lastProbe: at(20), openedAt: at(20)}, 5, 20, 3 * second, 26},
+		"renewed after the reopening":          {RenewalWindow{lastProbe: at(24), openedAt: at(20), closedAt: at(7)}, 20, 24, 3 * second, 23},
 		"closed and open again within its ttl": {RenewalWindow{lastProbe: at(20), openedAt: at(15), closedAt: at(10)}, 5, 20, 60 * second, 65},
 	} {
 		l := leased("a", c.stored, c.ttl.Seconds())
 		end := c.open.deadline(l, at(c.now))
 		if never := end.After(at(c.now).Add(c.ttl - 1)); c.end < 0 && !never || c.end >= 0 && !end.Equal(at(c.end)) {
-			t.Errorf("%s: over at %v s", what, end.Sub(start).Seconds())
+			t.Errorf("%s: expires at %v s", what, end.Sub(start).Seconds())
 		}
 		again, err := decodeProbe(c.open.encodeProbe(at(c.now), at(c.now)), at(c.now), at(c.now))
 		if err != nil || !again.deadline(l, at(c.now)).Equal(end) {
-			t.Errorf("%s: who reads it has it over at %v s, %v", what, again.deadline(l, at(c.now)).Sub(start).Seconds(), err)
+			t.Errorf("%s: after decoding, expires at %v s, %v", what, again.deadline(l, at(c.now)).Sub(start).Seconds(), err)
 		}
 	}
 	if o, err := decodeProbe([]byte(`[]`), at(1), at(1)); err == nil || !o.lastProbe.IsZero() {
-		t.Errorf("what cannot be read is read as %+v", o)
+		t.Errorf("a malformed probe was decoded as %+v", o)
 	}
 }
 
-// Who was refused a word knows at once that leases are closed; who was not, when the last word is too old.
-func TestOpen_WhoWasRefusedAWordKnowsThatLeasesAreClosed(t *testing.T) {
-	told := RenewalWindow{lastProbe: at(10), openedAt: at(0)}
+// A replica whose probe was rejected knows at once that the window is closed. Other replicas know
+// it once the last probe is too old.
+func TestRenewalWindow_RejectedProbeClosesIt(t *testing.T) {
+	latest := RenewalWindow{lastProbe: at(10), openedAt: at(0)}
 	for what, c := range map[string]struct {
-		told, own RenewalWindow
-		refused   float64
-		want      RenewalWindow
+		latest, own RenewalWindow
+		refused     float64
+		want        RenewalWindow
 	}{
-		"never refused":                  {told, RenewalWindow{}, 0, told},
-		"refused before the last word":   {told, RenewalWindow{}, 9, told},
-		"refused after the last word":    {told, RenewalWindow{}, 10.5, RenewalWindow{lastProbe: at(10), openedAt: at(11), closedAt: at(10)}},
-		"there was no lease until now":   {RenewalWindow{}, idleWindow(at(10.9)), 0, idleWindow(at(10.9))},
-		"the last word is an hour ago":   {RenewalWindow{lastProbe: at(-3600), openedAt: at(-7200)}, idleWindow(at(10.9)), 0, idleWindow(at(10.9))},
-		"refused the first of all words": {RenewalWindow{}, idleWindow(at(10)), 10.5, RenewalWindow{lastProbe: at(10), openedAt: at(11), closedAt: at(10)}},
-		"nobody has seen anything yet":   {RenewalWindow{}, RenewalWindow{}, 0, RenewalWindow{openedAt: at(11)}},
+		"never refused":                 {latest, RenewalWindow{}, 0, latest},
+		"refused before the last probe": {latest, RenewalWindow{}, 9, latest},
+		"refused after the last probe":  {latest, RenewalWindow{}, 10.5, RenewalWindow{lastProbe: at(10), openedAt: at(11), closedAt: at(10)}},
+		"there was no lease until now":  {RenewalWindow{}, idleWindow(at(10.9)), 0, idleWindow(at(10.9))},
+		"the last probe is an hour old": {RenewalWindow{lastProbe: at(-3600), openedAt: at(-7200)}, idleWindow(at(10.9)), 0, idleWindow(at(10.9))},
+		"the first probe was refused":   {RenewalWindow{}, idleWindow(at(10)), 10.5, RenewalWindow{lastProbe: at(10), openedAt: at(11), closedAt: at(10)}},
+		"no observation yet":            {RenewalWindow{}, RenewalWindow{}, 0, RenewalWindow{openedAt: at(11)}},
 	} {
-		if got := c.told.withLocal(c.own, at(c.refused), at(11)); got != c.want {
+		if got := c.latest.withLocal(c.own, at(c.refused), at(11)); got != c.want {
 			t.Errorf("%s: %+v", what, got)
 		}
 	}
 }
 
-// A word is as large as it is to be, and means the same.
-func TestOpen_AWordOfAnySizeMeansTheSame(t *testing.T) {
-	told := RenewalWindow{lastProbe: at(9), openedAt: at(0)}
-	value := pad(told.encodeProbe(at(9), at(9)), minProbeSize)
-	if again, err := decodeProbe(value, at(9), at(9)); err != nil || again != told || len(value) != minProbeSize {
+// Padding gives a probe the requested size, and does not change its meaning.
+func TestRenewalWindow_PaddingPreservesTheProbe(t *testing.T) {
+	latest := RenewalWindow{lastProbe: at(9), openedAt: at(0)}
+	value := pad(latest.encodeProbe(at(9), at(9)), minProbeSize)
+	if again, err := decodeProbe(value, at(9), at(9)); err != nil || again != latest || len(value) != minProbeSize {
 		t.Errorf("%d bytes are read as %+v, %v", len(value), again, err)
 	}
 }
@@ -82,9 +83,9 @@ const (
 	stalled               // stores writes only after it resumes
 )
 
-// However often leases are closed, and in whichever way, whichever replicas are there, and whoever starts anew from what is stored: a
-// lease is over only once it could have been renewed for its ttl since it was stored, and it is over some time.
-func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
+// Under any outages and restarts of replicas, a lease expires only after it could have been renewed
+// for a full TTL since it was stored, and it eventually expires.
+func TestRenewalWindow_OnlyRenewableTimeCountsTowardsExpiry(t *testing.T) {
 	const step = 100 * time.Millisecond
 	rapid.Check(t, func(t *rapid.T) {
 		type replica struct {
@@ -95,14 +96,14 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 		}
 		replicas := make([]replica, 2)
 		ttl := time.Duration(rapid.IntRange(10, 100).Draw(t, "ttl")) * step
-		var stored []byte // and when, by the server
+		var stored []byte // the latest stored probe
 		var when, leaseStored time.Time
-		var late []byte // sent to a server that stands still, which takes it when it goes on
+		var late []byte // a probe that a stalled server stores when it resumes
 		l := leased("a", 0, ttl.Seconds())
-		closed, quiet, last := time.Duration(0), time.Duration(0), at(0) // last is when anybody could renew
+		closed, quiet, last := time.Duration(0), time.Duration(0), at(0) // last is the latest time at which a renewal was possible
 		state, left := accepting, 0
 		renewed := at(float64(rapid.IntRange(0, 200).Draw(t, "renewed")) / 10) // or as soon as it can be
-		hear := func(value []byte, now time.Time) {
+		observe := func(value []byte, now time.Time) {
 			stored, when = value, now
 			for i := range replicas {
 				o, err := decodeProbe(stored, when, when)
@@ -119,7 +120,7 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 			last = now
 		}
 		for now := at(0); ; now = now.Add(step) {
-			if left--; left < 0 { // something changes, until all stays well
+			if left--; left < 0 { // change the faults, until they end
 				if now.After(at(60)) {
 					state, left = accepting, 1e9
 				} else {
@@ -127,7 +128,7 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 				}
 				for i := range replicas {
 					up := left == 1e9 && i == 0 || left != 1e9 && rapid.Bool().Draw(t, "up")
-					if up && !replicas[i].up { // it starts anew, from what is stored
+					if up && !replicas[i].up { // the replica restarts from the stored probe
 						replicas[i] = replica{own: RenewalWindow{lastProbe: now, openedAt: now}}
 						if stored != nil {
 							o, err := decodeProbe(stored, when, when)
@@ -142,7 +143,7 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 			}
 			if state != stalled && late != nil {
 				if state == accepting {
-					hear(late, now)
+					observe(late, now)
 					pass(now, false)
 				}
 				late = nil
@@ -154,7 +155,7 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 					continue
 				}
 				served = served || state == accepting
-				if leaseStored.IsZero() { // nobody says anything
+				if leaseStored.IsZero() { // without a lease, no probes are written
 					if state != stalled {
 						r.own = idleWindow(now)
 					}
@@ -164,17 +165,17 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 					continue
 				}
 				known := r.withLocal(r.own, r.refused, now)
-				switch word := known.encodeProbe(now, now); state {
-				case accepting: // and all that are up hear of it
+				switch probe := known.encodeProbe(now, now); state {
+				case accepting: // every running replica observes the probe
 					noticed = noticed || r.refused.After(r.lastProbe)
-					hear(word, now)
+					observe(probe, now)
 					r.RenewalWindow = known
 					r.lastProbe = now
 				case full:
 					r.refused = now
 				case stalled:
 					if late == nil {
-						late = word
+						late = probe
 					}
 				}
 			}
@@ -194,12 +195,12 @@ func TestOpen_LeasesAreOverByTimeInWhichTheyCouldBeRenewed(t *testing.T) {
 					continue
 				}
 				if renewable := last.Sub(leaseStored) - closed; renewable < ttl {
-					t.Fatalf("over after %v in which it could be renewed, of %v", renewable, ttl)
+					t.Fatalf("expired after %v of renewable time, with a TTL of %v", renewable, ttl)
 				}
 				return
 			}
 			if !leaseStored.IsZero() && quiet > 2*ttl+maxProbeGap {
-				t.Fatalf("not over after %v in which it could be renewed without a gap, of %v", quiet, ttl)
+				t.Fatalf("not expired after %v of uninterrupted renewable time, with a TTL of %v", quiet, ttl)
 			}
 		}
 	})

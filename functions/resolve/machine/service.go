@@ -1,11 +1,10 @@
 // Package machine holds the decision logic of service discovery. A service's answer is its list of
-// backends (network addresses). They come from the service's source: DNS, a static list, or leases
-// (registrations that expire unless the backend renews them). The package has three entry points:
+// backends. They come from the service's source: DNS, a static list, or leases. The package has
+// three entry points:
 //
-//   - [Evaluate] computes the answer to a lookup from the snapshot of a service that a replica
-//     (a Muster server process) holds. Start here.
-//   - [Service.Reconcile] runs on the resolver, the one replica that is elected to query DNS and publish
-//     answers. It decides which DNS queries to send and which answers to store.
+//   - [Evaluate] computes the answer to a lookup from a replica's snapshot of a service. Start here.
+//   - [Service.Reconcile] runs on the resolver. It decides which DNS queries to send and which
+//     answers to store.
 //   - [Expirer.Reconcile] runs on every replica. It decides which backend leases have expired.
 //
 // The package is deterministic: the same state, snapshot and time give the same result. An answer
@@ -45,7 +44,7 @@ type Service struct {
 	sourceID string   // hash of the source definition; see [SourceID]
 	dnsState dnsState // used for DNS sources only
 
-	lastStatus        string // status of the last answer written; "" before the first Look
+	lastStatus        string // status of the last answer written; "" before the first Reconcile
 	lastBackends      Found  // backends of the last answer written
 	writeFailed       bool   // the record or the published answer of the last write was not stored
 	publishedRevision uint64 // revision of the published answer after the last write
@@ -59,10 +58,11 @@ type Service struct {
 	confirmThrottle
 }
 
-// Observation is the input of [Service.Reconcile]: a snapshot of the service and the resolver's own status.
+// Observation is the input of [Service.Reconcile]: a snapshot of the service and the resolver's own
+// status.
 type Observation struct {
-	Seen            // the [Snapshot]: the service's Record, published answer (Copied) and leases
-	Doubt Staleness // Doubt.Why is not nil if the snapshot may be out of date
+	Seen            // the [Snapshot] of the service
+	Doubt Staleness // why the snapshot may be out of date
 	Begun time.Time // when this replica became the resolver
 	Held  bool      // this replica is still the elected resolver
 	Free  bool      // the limit on concurrent DNS queries allows another one
@@ -144,8 +144,8 @@ func (s Service) initFromStored(kind string, in Observation) Service {
 		return s
 	}
 	s.nextQuery = in.Begun.Add(takeoverDelay)
-	// Continue from the previous resolver's published answer if it has not expired (Gone is false),
-	// belongs to the same source (Of) and holds a DNS result. c.Stored is when it was written.
+	// Continue from the previous resolver's published answer if it has not expired, belongs to the
+	// same source and holds a DNS result.
 	if c := in.Copied; c != nil && c.Err == nil && !c.Gone && c.Value.Of == sourceID && c.Value.Status != wire.StatusUnresolved {
 		s.dnsState = stateFromPublished(c.Value, c.Stored)
 		s.lastStatus = s.dnsState.status
@@ -166,7 +166,6 @@ func (s Snapshot) lastObserved(now time.Time) time.Time {
 		return c.Stored.Add(-time.Duration(c.Value.AgeMS) * time.Millisecond)
 	}
 	if r.Answer != nil {
-		// s.Confirmed stores when DNS last returned the same backends as the record holds.
 		if at := s.Confirmed.lastObserved(r.sourceID, r.Answer.ObservedAt); at.Before(now) {
 			return at
 		}
@@ -174,9 +173,9 @@ func (s Snapshot) lastObserved(now time.Time) time.Time {
 	return now
 }
 
-// Answered applies the result r of a [Query] and schedules the next query. sourceID is the
-// question's Of field, and rand is a random number in [0, 1) for jitter. The bool is false if the
-// result was discarded because the source has changed or this replica is no longer the resolver.
+// Answered applies the result r of a [Query] and schedules the next query. sourceID is the query's
+// Of field, and rand is a random number in [0, 1) for jitter. The bool is false if the result was
+// discarded because the source has changed or this replica is no longer the resolver.
 func (s Service) Answered(sourceID string, r dns.Result, isResolver bool, rand float64, now time.Time) (Service, bool) {
 	s.querying = false
 	if s.sourceID != sourceID || !isResolver {

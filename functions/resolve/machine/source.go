@@ -12,9 +12,8 @@ import (
 	"muster/wire"
 )
 
-// This file validates service sources and backend addresses. A source defines where the backends
-// (network addresses) of a service come from: DNS, a static list, or leases under which the
-// backends register themselves. Errors are InvalidRequest errors that name the offending field.
+// This file validates service sources and backend addresses. Errors are InvalidRequest errors that
+// name the offending field.
 
 // maxServers limits the DNS servers of a source. Larger setups should use a recursive resolver.
 const maxServers = 8

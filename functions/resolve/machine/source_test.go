@@ -9,9 +9,9 @@ import (
 
 func TestSource(t *testing.T) {
 	good := map[string]wire.Source{
-		"dns":               {DNS: &wire.DNSSource{Name: "_mgs._tcp.rack.internal", Servers: []string{"[::1]:5353", "127.0.0.1:53"}}},
-		"dns of the system": {DNS: &wire.DNSSource{Name: "_mgs._tcp.rack.internal."}},
-		"static":            *staticSource, "static, empty": {Static: map[string]string{}}, "leases": *leasesSource,
+		"dns":                 {DNS: &wire.DNSSource{Name: "_mgs._tcp.rack.internal", Servers: []string{"[::1]:5353", "127.0.0.1:53"}}},
+		"dns, system servers": {DNS: &wire.DNSSource{Name: "_mgs._tcp.rack.internal."}},
+		"static":              *staticSource, "static, empty": {Static: map[string]string{}}, "leases": *leasesSource,
 	}
 	for what, s := range good {
 		if err := CheckSource(&s); err != nil {
@@ -30,7 +30,7 @@ func TestSource(t *testing.T) {
 		"a server by name":       {wire.Source{DNS: &wire.DNSSource{Name: "a.b", Servers: []string{"[::1]:53", "ns.b:53"}}}, "dns.servers[1]"},
 		"a server without port":  {wire.Source{DNS: &wire.DNSSource{Name: "a.b", Servers: []string{"10.0.0.1"}}}, "dns.servers[0]"},
 		"too many servers":       {wire.Source{DNS: &wire.DNSSource{Name: "a.b", Servers: make([]string, 9)}}, "dns.servers"},
-		"static under no name":   {wire.Source{Static: map[string]string{"a b": "[fd00::1]:80"}}, "static.a b"},
+		"static, invalid name":   {wire.Source{Static: map[string]string{"a b": "[fd00::1]:80"}}, "static.a b"},
 		"static without address": {wire.Source{Static: map[string]string{"a": ""}}, "static.a"},
 		"static, unbracketed":    {wire.Source{Static: map[string]string{"a": "fd00::1:80"}}, "static.a"},
 	}

@@ -10,7 +10,7 @@ import (
 
 // This file builds the DNS reply to a query for a service, and shortens the reply if it exceeds the
 // size limit for UDP or TCP. A decision is the full content of the reply, before any shortening. It
-// has one target for each of the service's backends (addresses) to list.
+// has one target for each of the service's backends to list.
 
 // Sizes in bytes.
 const (
@@ -80,9 +80,8 @@ func (z *zone) reply(query *dns.Msg, tcp bool, rotation uint32, now time.Time) (
 	return m, d
 }
 
-// addExtendedError adds an extended DNS error (RFC 8914) to opt if the decision is stale (its
-// backends may be out of date) or has a reason (a text for the client). It returns the number of
-// bytes added.
+// addExtendedError adds an extended DNS error (RFC 8914) to opt if the decision is stale or has a
+// reason. It returns the number of bytes added.
 func (d decision) addExtendedError(opt *dns.OPT) int {
 	if d.reason == "" && !d.stale {
 		return 0

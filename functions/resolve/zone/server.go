@@ -21,7 +21,7 @@ import (
 )
 
 // This file holds the UDP and TCP listeners of the DNS server through which clients look up the
-// backends (network addresses) of the services in Muster's service discovery.
+// backends of services.
 
 const (
 	maxOrigin      = 253 - 2*(maxLabel+1) // longest zone name; leaves space for a backend label and a service label
@@ -114,7 +114,7 @@ func (s *Server) handler(z *zone, tcp bool, log *slog.Logger) dns.HandlerFunc {
 	return func(w dns.ResponseWriter, query *dns.Msg) {
 		var packet []byte
 		var d decision
-		err := store.Try(func() (err error) { // Try converts a panic into an error
+		err := store.Try(func() (err error) {
 			var m *dns.Msg
 			m, d = z.reply(query, tcp, rand.Uint32(), time.Now()) // the random number rotates the backends, to spread load
 			packet, err = m.Pack()
@@ -135,7 +135,7 @@ func (s *Server) handler(z *zone, tcp bool, log *slog.Logger) dns.HandlerFunc {
 // outcome returns the metric label for a reply.
 func (d decision) outcome() string {
 	switch {
-	case d.stale: // answered with backends that may be out of date
+	case d.stale:
 		return "stale"
 	case d.rcode == dns.RcodeSuccess:
 		return "fresh"

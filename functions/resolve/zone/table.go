@@ -34,10 +34,10 @@ type target struct {
 	port, priority, weight uint16
 }
 
-// newTable builds the table for a service and its backends (named host:port addresses). origin is
-// the domain name of the zone. The SRV target of a backend is the host of its address if that is a
-// name. If the host is an IP address, the target is <backend>.<service>.<origin>, or <hex
-// address>.addr.<origin> if the former would be invalid or ambiguous in DNS.
+// newTable builds the table for a service and its backends. origin is the domain name of the zone.
+// The SRV target of a backend is the host of its address if that is a name. If the host is an IP
+// address, the target is <backend>.<service>.<origin>, or <hex address>.addr.<origin> if the former
+// would be invalid or ambiguous in DNS.
 func newTable(service string, backends []machine.Backend, origin string) *table {
 	t := &table{service: service, backends: backends, hosts: make(map[string][]target, len(backends))}
 	nameCount := make(map[string]int, len(backends))

@@ -39,7 +39,7 @@ const (
 // such service.
 type Source func(name string, now time.Time) []Found
 
-// Found is the result of looking up one service: its answer (the list of backends) or an error.
+// Found is the result of looking up one service: its answer or an error.
 type Found struct {
 	Service string // the service's name in its original letter case
 	Answer  machine.Answer

@@ -124,7 +124,7 @@ func TestReply(t *testing.T) {
 	}
 }
 
-// A reply fits, wastes no room, and says so when something is left out.
+// A reply fits its size limit, uses the available space, and is marked if records are omitted.
 func TestReply_Fits(t *testing.T) {
 	zones := map[[2]int]*zone{}
 	rapid.Check(t, func(t *rapid.T) {

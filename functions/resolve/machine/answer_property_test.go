@@ -12,8 +12,8 @@ import (
 	"muster/wire"
 )
 
-// drawSeen draws an arbitrary snapshot of a service, which may be inconsistent or corrupt.
-func drawSeen(t *rapid.T) Snapshot {
+// drawSnapshot draws an arbitrary snapshot of a service, which may be inconsistent or corrupt.
+func drawSnapshot(t *rapid.T) Snapshot {
 	s := Snapshot{Service: "mgs"}
 	some := func(label string) []string {
 		return rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"a", "b", "c"}), 0, 3, rapid.ID[string]).Draw(t, label)
@@ -31,7 +31,7 @@ func drawSeen(t *rapid.T) Snapshot {
 	if rapid.Bool().Draw(t, "has a copy") {
 		status := rapid.SampledFrom([]string{"fresh", "stale", "unresolved"}).Draw(t, "status")
 		ttl := time.Duration(rapid.IntRange(0, 60).Draw(t, "ttl")) * time.Second
-		s.Copied = copyOf(rapid.SampledFrom([]*wire.Source{dnsSource, otherSource, leasesSource}).Draw(t, "copy of"), status,
+		s.Copied = publishedAnswer(rapid.SampledFrom([]*wire.Source{dnsSource, otherSource, leasesSource}).Draw(t, "copy of"), status,
 			rapid.Int64Range(0, 100_000).Draw(t, "age"), ttl, "", some("copied")...)
 		s.Copied.Gone = rapid.Bool().Draw(t, "gone")
 		if rapid.IntRange(0, 9).Draw(t, "copy") == 0 {
@@ -51,21 +51,21 @@ func drawSeen(t *rapid.T) Snapshot {
 	return s
 }
 
-func TestJudgeNeverSaysNothingIsThereUnlessItIsSaid(t *testing.T) {
+func TestEvaluate_EmptyOnlyIfTheSourceIsEmpty(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s, now := drawSeen(t), at(rapid.Float64Range(0, 30).Draw(t, "now"))
+		s, now := drawSnapshot(t), at(rapid.Float64Range(0, 30).Draw(t, "now"))
 		d := Staleness{}
-		if rapid.Bool().Draw(t, "blind") {
-			d = Staleness{Why: errors.New("blind"), Since: at(rapid.Float64Range(-10, 0).Draw(t, "since")), Never: rapid.Bool().Draw(t, "never seen")}
+		if rapid.Bool().Draw(t, "disconnected") {
+			d = Staleness{Why: errors.New("disconnected"), Since: at(rapid.Float64Range(-10, 0).Draw(t, "since")), Never: rapid.Bool().Draw(t, "never seen")}
 		}
 		a, err := Evaluate(s, d, now)
 		if err != nil {
 			code := wire.AsError(err).Code
 			if code == wire.ServiceNotFound && s.kind() != "" {
-				t.Fatalf("not found, and it is of %s", s.kind())
+				t.Fatalf("not found, although the source is %s", s.kind())
 			}
 			if !slices.Contains([]wire.Code{wire.ServiceNotFound, wire.NotResolvedYet, wire.CorruptRecord}, code) {
-				t.Fatalf("an error that judge may not give: %v", err)
+				t.Fatalf("Evaluate returned an undocumented error: %v", err)
 			}
 			return
 		}
@@ -79,11 +79,11 @@ func TestJudgeNeverSaysNothingIsThereUnlessItIsSaid(t *testing.T) {
 			return
 		}
 		if d.Why != nil {
-			t.Fatal("fresh although nobody can tell")
+			t.Fatal("fresh although the snapshot is stale")
 		}
 		if a.source == wire.SourceDNS && (s.Copied == nil || s.Copied.Gone || s.Copied.Err != nil || s.Copied.Value.Status != wire.StatusFresh ||
 			a.age > s.Copied.Value.ttl+2*time.Second) {
-			t.Fatalf("fresh at an age of %v, of a copy that is not", a.age)
+			t.Fatalf("fresh at an age of %v, although the published answer is not", a.age)
 		}
 		if len(a.Backends) > 0 {
 			return
@@ -96,18 +96,19 @@ func TestJudgeNeverSaysNothingIsThereUnlessItIsSaid(t *testing.T) {
 		case wire.SourceLeases:
 			for _, l := range s.Leases {
 				if l.Err != nil || !l.Value.Ended {
-					t.Fatalf("nothing is there, and yet there is %+v", l)
+					t.Fatalf("the answer is empty despite the lease %+v", l)
 				}
 			}
 		case wire.SourceDNS:
 			if len(s.Copied.Value.Backends) > 0 {
-				t.Fatal("the copy's backends were lost")
+				t.Fatal("the published backends were lost")
 			}
 		}
 	})
 }
 
-// FuzzDecode: what was put into a bucket by hand is read, or refused with an error.
+// FuzzDecode checks that any value written directly to a bucket is decoded or rejected with an
+// error.
 func FuzzDecode(f *testing.F) {
 	for _, s := range []string{
 		`{"address":"[fd00::1]:80","lease":"t","ttl":"10s","expires_at":"2030-01-01T00:00:00Z","more":{"a":1}}`,
