@@ -48,7 +48,7 @@ tasks:
     env:
       SOAK: '{{.SOAK}}'
     cmds:
-      - go test -tags faults -count=1 -timeout 0 -v -run '^TestWhole$' {{.CLI_ARGS}} ./acceptance
+      - go test -tags faults -count=1 -timeout 0 -v -run '^TestClusterFaults$' {{.CLI_ARGS}} ./acceptance
 
   soak:order:
     desc: "Inject faults into the whole product in random order for SOAK (default 1h); RAPID_SEED sets the order"
@@ -57,7 +57,7 @@ tasks:
     env:
       SOAK: '{{.SOAK}}'
     cmds:
-      - go test -tags faults -count=1 -timeout 0 -v -run '^TestInAnyOrder$' {{.CLI_ARGS}} ./acceptance
+      - go test -tags faults -count=1 -timeout 0 -v -run '^TestRandomFaults$' {{.CLI_ARGS}} ./acceptance
 
   soak:observer:
     desc: "Make good and bad changes to a real agent for SOAK (default 1h), and compare status with what runs; RAPID_SEED sets the order"

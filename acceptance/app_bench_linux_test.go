@@ -34,9 +34,9 @@ func timeUntil(b *testing.B, action func(), done func() bool) float64 {
 	return time.Since(began).Seconds()
 }
 
-// BenchmarkShip compares two ways to bring a 100 MB program to a disk, in turns. One is the time from
-// declaring an agent until its hive has verified, synced and installed the file. The other is GetFile
-// of a NATS object store on the same servers. Run it with -benchtime 7x.
+// BenchmarkShip alternates between two ways to copy a 100 MB program to a disk. One is the time
+// from declaring an agent until its hive has verified, synced and installed the file. The other is
+// GetFile of a NATS object store on the same servers. Run it with -benchtime 7x.
 func BenchmarkShip(b *testing.B) {
 	for _, nodes := range []int{1, 3} {
 		b.Run(fmt.Sprint(nodes, "-nodes"), func(b *testing.B) {

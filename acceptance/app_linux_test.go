@@ -149,7 +149,7 @@ func TestApps_HookHive(t *testing.T) {
 	c.refused(4, "h2 is unsupported: start this hive with --run", "apply", "-f", file, "--context", c.operator)
 }
 
-// chunkSubject returns the subject under which a chunk of a stored file lies.
+// chunkSubject returns the subject under which a chunk of a file is stored.
 func (c *appCluster) chunkSubject(digest string, index int) string {
 	c.t.Helper()
 	files, err := c.js.KeyValue(c.t.Context(), wire.BucketFiles)

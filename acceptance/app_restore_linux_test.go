@@ -93,7 +93,7 @@ func TestApps_RestoreOfABackupWithoutTheApp(t *testing.T) {
 }
 
 // Restarting the app would take its hives back to the backup's version.
-func TestApps_RestoreIsNoTimeToRestart(t *testing.T) {
+func TestApps_SecretSetAfterRestoreAdvisesNoRestart(t *testing.T) {
 	t.Parallel()
 	c := startAppCluster(t)
 	setSecret(t, c.nc, "db", "hunter22")

@@ -23,7 +23,7 @@ func randomBytes(n int) []byte {
 	return data
 }
 
-// An upload sends little twice, even where one chunk takes longer than the server waits for a ping.
+// An upload resends little data, even if one chunk takes longer than the server's ping timeout.
 func TestSlowLink_Upload(t *testing.T) {
 	for _, mbits := range []float64{10, 2, 0.5} {
 		t.Run(fmt.Sprint(mbits), func(t *testing.T) {

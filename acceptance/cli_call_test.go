@@ -29,14 +29,14 @@ func TestCallExitCodes(t *testing.T) {
 		startReplica(t, s.URL(), "declare")
 		kv := wantedBucket(t, natstest.Connect(t, s.URL()))
 		kv.put("broken", "not json")
-		nobody := natstest.Start(t)
+		unserved := natstest.Start(t)
 		down := natstest.Reserve(t)
 		denied := natstest.Start(t)
 		r := startReplica(t, denied.URL(), "declare")
 		if err := wantedBucket(t, natstest.Connect(t, denied.URL())).js.DeleteStream(testContext(t), "KV_muster_wanted"); err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, startLimit, "the bucket is missed", func() bool { return r.failingCheck(testContext(t)) != "" })
+		natstest.Eventually(t, startLimit, "the missing bucket is detected", func() bool { return r.failingCheck(testContext(t)) != "" })
 		large := filepath.Join(t.TempDir(), "large.json")
 		if err := os.WriteFile(large, []byte(`{"state":"up"`+strings.Repeat(" ", 2<<20)+"}"), 0o600); err != nil {
 			t.Fatal(err)
@@ -80,7 +80,7 @@ func TestCallExitCodes(t *testing.T) {
 			{code: 3, args: []string{"declare.view." + strings.Repeat("a", 5000)}},
 			{code: 4, args: []string{"declare.set.h1.a", `{"state":"paused","if_revision":999}`}, answer: wire.RevisionMismatch},
 			{code: 4, args: []string{"declare.set.h1.c", stateBody("paused"), "--id", "once"}, answer: wire.RequestIDReused},
-			{code: 5, url: nobody.URL(), args: []string{"declare.view.h1"}},
+			{code: 5, url: unserved.URL(), args: []string{"declare.view.h1"}},
 			{code: 5, url: down.URL(), args: []string{"declare.view.h1"}},
 			{code: 5, url: denied.URL(), args: []string{"declare.view.h1"}, answer: wire.Unavailable},
 			{code: 5, args: []string{"declare.no-such-op.h1"}},
@@ -103,20 +103,20 @@ func TestCallExitCodes(t *testing.T) {
 			case (c.code == 0 || c.answer != "") && (!isJSON || body.Code != c.answer):
 				t.Errorf("%s: printed %s, want a body with code %q", name, out, c.answer)
 			case c.code == 0 && errOut != "":
-				t.Errorf("%s: a success complains: %s", name, errOut)
+				t.Errorf("%s: succeeded but wrote to stderr: %s", name, errOut)
 			case c.code != 0 && c.answer == "" && errOut == "":
-				t.Errorf("%s: fails with %d and says nothing", name, code)
+				t.Errorf("%s: exited with %d and no message", name, code)
 			}
 		}
 	})
 }
 
-// A request that gets no answer at all ends in time, and with the code of what timed out.
+// A request without a reply times out on schedule, with the exit code for a timeout.
 func TestCallTimesOut(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		nc := natstest.Connect(t, s.URL())
-		if _, err := nc.SubscribeSync("muster.declare.view.h1"); err != nil { // takes requests, and is silent
+		if _, err := nc.SubscribeSync("muster.declare.view.h1"); err != nil { // receives requests and never replies
 			t.Fatal(err)
 		}
 		if err := nc.Flush(); err != nil {

@@ -72,7 +72,7 @@ func startTerminalSession(t *testing.T, url string, columns uint16, command stri
 	go func() {
 		defer close(s.closed)
 		defer screen.Close()
-		_, _ = io.Copy(&s.shown, screen) // it fails when nobody has the other end
+		_, _ = io.Copy(&s.shown, screen) // fails once the program's end is closed
 	}()
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -103,9 +103,9 @@ func (s *terminalSession) wait() string {
 	select {
 	case <-s.closed:
 	case <-time.After(time.Minute):
-		s.t.Fatal("it does not end")
+		s.t.Fatal("the command did not exit")
 	}
-	_ = s.cmd.Wait() // exits looks at its code
+	_ = s.cmd.Wait() // waitExitCode checks the exit code
 	return s.text()
 }
 
@@ -125,20 +125,20 @@ func startServerAndReplica(t *testing.T) (url string) {
 	return url
 }
 
-func TestCommands_ThePageAndTheQuestions(t *testing.T) {
+func TestCommands_ManualPageAndPrompts(t *testing.T) {
 	t.Parallel()
 	url := startServerAndReplica(t)
 	at := func(command string) *terminalSession { return startTerminalSession(t, url, 100, command) }
 	for _, s := range readDocCommands(t, "../docs/commands.md") {
 		if got := at(s.command).wait(); got != s.output {
-			t.Fatalf("the page says:\n%s", s.output)
+			t.Fatalf("the page shows:\n%s", s.output)
 		}
 	}
 	at("echo h1 h2 | muster declare create new --state up --hives @-").waitOutput("on 2 hives").sendKeys("\n").waitExitCode(3)
 	at("exec muster apply -f docs/hives").waitOutput("Change 2 hives?").sendKeys("\x03").waitExitCode(130)
 	at("muster declare view h2").waitExitCode(3)
 
-	// While the question is open, others change the same agent of h1, and another one of h2.
+	// While the prompt is open, other users change the same agent of h1, and another agent of h2.
 	open := at("muster apply -f docs/hives").waitOutput("Change 2 hives?")
 	at("muster declare set h1 web --state offline && muster declare create h2 db --state up").waitExitCode(0)
 	open.sendKeys("y\n").waitOutput("1 changed, 1 failed").waitExitCode(4)
@@ -177,14 +177,14 @@ func TestCommands_AThousandHives(t *testing.T) {
 		}
 	}
 	if text := startTerminalSession(t, url, 30, "muster declare list | cat").waitExitCode(0); strings.Count(text, `{"hive":`) != 1000 || strings.Count(text, "\n") != 1 {
-		t.Error("a pipe gets something else than a line of JSON")
+		t.Error("the output to a pipe is not one line of JSON")
 	}
 
-	// Nobody knows whether a hive is selected whose labels cannot be read.
+	// A selector cannot be evaluated for a hive whose labels are unreadable.
 	if _, err := natstest.Connect(t, url).Request("$KV."+wire.BucketLabels+".hive-in-the-east-0007", []byte("?"), time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	natstest.Eventually(t, time.Minute, "the hive to be passed over", func() bool {
+	natstest.Eventually(t, time.Minute, "the hive to be skipped", func() bool {
 		return strings.Contains(startTerminalSession(t, url, 200, "muster declare set web --state paused --select zone=c --yes").wait(), "CorruptRecord  skipped")
 	})
 	startTerminalSession(t, url, 80, "muster declare view hive-in-the-east-0007").waitOutput("web    up").waitExitCode(0)

@@ -17,7 +17,7 @@ func TestCommands_FrozenNode(t *testing.T) {
 	t.Parallel()
 	c := startServerCluster(t, 3)
 	operator := c.login("operator:alice")
-	c.waitWhole(operator)
+	c.waitReplicated(operator)
 	nc, hives := c.connect(operator), []string{"h1", "h2", "h3", "h4"}
 	for _, hive := range hives {
 		createAgent(t, nc, hive, "web", `{"command":["true"]}`)
@@ -41,7 +41,7 @@ func TestCommands_FrozenNode(t *testing.T) {
 			}
 		}
 		node.signal(syscall.SIGCONT) // it now handles the copies that it has received
-		c.waitWhole(operator)
+		c.waitReplicated(operator)
 	}
 	for _, hive := range hives {
 		history := retry(t, "history of "+hive, func(ctx context.Context) (*wire.History, error) {

@@ -4,7 +4,7 @@ package acceptance
 
 import "testing"
 
-// TestShells presses Tab in each shell, and runs what comes of it.
+// TestShells presses Tab in each shell, and runs the completed command.
 func TestShells(t *testing.T) {
 	t.Parallel()
 	url := startServerAndReplica(t)
@@ -31,8 +31,8 @@ func TestShells(t *testing.T) {
 func TestShells_ManualPage(t *testing.T) {
 	t.Parallel()
 	// It has no date, so that a version's page is always the same.
-	if said := startTerminalSession(t, "", 200, "muster man | mandoc -T lint -W warning | grep -v 'missing date'").wait(); said != "" {
-		t.Error("mandoc finds fault with it")
+	if problems := startTerminalSession(t, "", 200, "muster man | mandoc -T lint -W warning | grep -v 'missing date'").wait(); problems != "" {
+		t.Error("mandoc reports problems")
 	}
 	startTerminalSession(t, "", 200, "muster man | mandoc -T ascii | cat").waitOutput(`muster call declare.set.h1.atlas '{"state":"up"}'`).waitExitCode(0)
 }

@@ -25,7 +25,7 @@ func TestUp(t *testing.T) {
 	}
 	lines := strings.Split(strings.TrimSpace(p.out.String()), "\n")
 	if !strings.HasPrefix(lines[len(lines)-1], "ready ") || !strings.Contains(p.out.String(), "call --nats "+url) {
-		t.Errorf("the ready line is not the last, or what to try does not name the server: %s", p.out)
+		t.Errorf("the ready line is not last, or the suggested commands do not name the server: %s", p.out)
 	}
 	if status, body := fetch(t, http+"/readyz"); status != 200 {
 		t.Errorf("/readyz: %d %s", status, body)
@@ -43,12 +43,12 @@ func TestUp(t *testing.T) {
 		t.Errorf("exit code %d", code)
 	}
 
-	again := launch(t, args...) // what was acknowledged is there
+	again := launch(t, args...) // acknowledged changes survive a restart
 	url, _ = again.waitReady()
 	waitHiveInSync(t, url, "h1", "destroyed")
 	again.signal(syscall.SIGKILL)
 	again.waitExit(startLimit)
-	third := launch(t, args...) // also after a kill
+	third := launch(t, args...) // and a kill
 	url, _ = third.waitReady()
 	waitHiveInSync(t, url, "h2", "destroyed")
 }
@@ -78,7 +78,7 @@ func waitHiveInSync(t *testing.T, url, hive, st string) {
 	}
 }
 
-// A hive as a process of its own runs the operator's command for each change, and goes on without its server.
+// A hive process runs its hook for each change, and keeps running without its server.
 func TestHiveProcess(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
@@ -99,7 +99,7 @@ func TestHiveProcess(t *testing.T) {
 	}
 	mustRequest(t, nc, "muster.declare.create.h1.atlas", stateBody("up")).mustSucceed(t)
 	waitHiveInSync(t, s.URL(), "h1", "up")
-	wantedBucket(t, nc).remove("h1", false) // silence is no reason to do anything
+	wantedBucket(t, nc).remove("h1", false) // a deleted declaration must not run the hook
 	s.Restart()
 	natstest.Eventually(t, startLimit, "the function is ready again", func() bool { return r.failingCheck(testContext(t)) == "" })
 	mustRequest(t, nc, "muster.declare.create.h1.atlas", stateBody("paused")).mustSucceed(t)
@@ -113,7 +113,7 @@ func TestHiveProcess(t *testing.T) {
 	}
 }
 
-// A hive whose user may only follow its own key and report to its own key needs nothing else.
+// A hive needs only the permissions to watch its own declaration and write its own report.
 func TestHiveWithItsOwnPermissions(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t, natstest.With(func(o *server.Options) {
@@ -136,7 +136,7 @@ func TestHiveWithItsOwnPermissions(t *testing.T) {
 		mustRequest(t, nc, "muster.declare.set.h1.atlas", stateBody("paused")).mustSucceed(t)
 		waitHiveInSync(t, as("operator:o"), "h1", "paused")
 		if strings.Contains(strings.ToLower(hive.err.String()), "violation") {
-			t.Error("the hive was refused something")
+			t.Error("the hive had a permissions violation")
 		}
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"muster/wire"
 )
 
-// An op that is added gets its call, and one whose types change changes it.
+// Each op has a client method with the op's request and reply types.
 func TestClient_HasACallForEachOp(t *testing.T) {
 	calls := map[string]reflect.Type{
 		wire.Declare: reflect.TypeFor[client.DeclareCalls](), wire.Join: reflect.TypeFor[client.JoinCalls](), wire.Resolve: reflect.TypeFor[client.ResolveCalls](),
@@ -42,7 +42,7 @@ func TestClient_HasACallForEachOp(t *testing.T) {
 				want = append(want, body)
 			}
 			if reply == reflect.TypeFor[join.Status]() {
-				reply = reflect.TypeFor[wire.RackStatus]() // the same as callers read it
+				reply = reflect.TypeFor[wire.RackStatus]() // the client's type for the same reply
 			}
 			name := strings.ToUpper(op.Name[:1]) + op.Name[1:]
 			if _, ok := calls[fn.Name].MethodByName(name + "With"); ok { // the op was released without a body
@@ -64,8 +64,8 @@ func TestClient_HasACallForEachOp(t *testing.T) {
 	}
 }
 
-// Callers read all that join.status says.
-func TestClient_ReadsAllOfARacksStatus(t *testing.T) {
+// The client's type has every field of the join.status reply.
+func TestClient_ReadsEveryRackStatusField(t *testing.T) {
 	members := func(of reflect.Type) (all []string) {
 		for i := range of.NumField() {
 			name, _, _ := strings.Cut(of.Field(i).Tag.Get("json"), ",")
@@ -74,13 +74,13 @@ func TestClient_ReadsAllOfARacksStatus(t *testing.T) {
 		slices.Sort(all)
 		return all
 	}
-	if said, read := members(reflect.TypeFor[join.Status]()), members(reflect.TypeFor[wire.RackStatus]()); !slices.Equal(said, read) {
-		t.Errorf("join says %v, and read are %v", said, read)
+	if sent, read := members(reflect.TypeFor[join.Status]()), members(reflect.TypeFor[wire.RackStatus]()); !slices.Equal(sent, read) {
+		t.Errorf("join.status has the fields %v, but the client reads %v", sent, read)
 	}
 }
 
-// A program that only knows the connection declares, is answered once under an id, and is told what went wrong by its code.
-func TestClient_AsksFunctions(t *testing.T) {
+// The client needs only a connection. It deduplicates by request id and returns errors with codes.
+func TestClient_CallsFunctions(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
@@ -105,13 +105,13 @@ func TestClient_AsksFunctions(t *testing.T) {
 		}
 		_, err = hives.Set(testContext(t), "h1", "web", wire.Set{State: "sideways"})
 		if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.InvalidRequest {
-			t.Errorf("a state that is none: %v", err)
+			t.Errorf("an invalid state: %v", err)
 		}
 		if _, err = hives.View(testContext(t), "h1.x"); err == nil {
-			t.Error("a name with a dot was asked for")
+			t.Error("a name with a dot was accepted")
 		}
 		if _, err = client.Join(nc).Status(testContext(t), "r1"); !errors.Is(err, client.ErrSilent) {
-			t.Errorf("a function that nobody serves: %v", err)
+			t.Errorf("a function without replicas: %v", err)
 		}
 	})
 }

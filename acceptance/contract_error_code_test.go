@@ -17,8 +17,8 @@ import (
 	"muster/wire"
 )
 
-// Each error code of the contract is provoked the way a caller meets it. read checks the headers
-// of each answer against its body.
+// The test provokes each error code of the contract through real requests. parseReply checks the
+// headers of each reply against its body.
 func TestEveryErrorCode(t *testing.T) {
 	faults := map[wire.Code]func(*testing.T) parsedReply{
 		wire.Internal:         provokeInternal,
@@ -108,7 +108,7 @@ func provokeInternal(t *testing.T) parsedReply {
 	}
 	a := mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("paused"))
 	if e := a.mustFailWith(t, wire.Internal); len(e.Details) != 1 || e.Details["outcome"] != wire.Unknown || strings.Contains(e.Message, "sealed") {
-		t.Errorf("the cause is for the log: %s", a.raw)
+		t.Errorf("the reply exposes the internal cause: %s", a.raw)
 	}
 	return a
 }
@@ -131,7 +131,7 @@ func provokeBusy(t *testing.T) parsedReply {
 		}
 	}
 	var found *parsedReply
-	for range n { // none of them is forgotten
+	for range n { // every request gets a reply
 		select {
 		case m := <-replies:
 			a, err := parseReply("muster.declare.view", m)
@@ -144,11 +144,11 @@ func provokeBusy(t *testing.T) parsedReply {
 				a.mustFailWith(t, wire.Unavailable)
 			}
 		case <-time.After(startLimit):
-			t.Fatal("requests without an answer")
+			t.Fatal("requests without a reply")
 		}
 	}
 	if found == nil {
-		t.Fatalf("%d requests at once, and none was told Busy", n)
+		t.Fatalf("none of %d concurrent requests got Busy", n)
 	}
 	return *found
 }
@@ -198,12 +198,12 @@ func provokeUnavailable(t *testing.T) parsedReply {
 		return succeeds(nc, "muster.declare.set.h1.a", stateBody("paused"))
 	})
 	kv := wantedBucket(t, nc)
-	// After JetStream came back this server may carry out a request twice, and then says "not found" of its own deletion.
+	// After JetStream recovers, the server may execute the deletion twice and report "not found".
 	if err := kv.js.DeleteStream(testContext(t), "KV_muster_wanted"); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
 		t.Fatal(err)
 	}
 	var gone parsedReply
-	natstest.Eventually(t, 2*time.Second, "the bucket is said to be missing", func() bool {
+	natstest.Eventually(t, 2*time.Second, "the bucket is reported missing", func() bool {
 		gone = mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up"))
 		return gone.failure != nil && gone.failure.Details["reason"] == wire.BucketMissing
 	})
@@ -219,7 +219,7 @@ func provokeUnavailable(t *testing.T) parsedReply {
 		}
 	}))
 	r := connectReplica(t, strings.Replace(denied.URL(), "nats://", "nats://replica:r@", 1), "declare")
-	natstest.Eventually(t, startLimit, "it has made its bucket", func() bool { return r.bus.Bucket(runtime.Wanted).Usable() == nil })
+	natstest.Eventually(t, startLimit, "the replica has created its bucket", func() bool { return r.bus.Bucket(runtime.Wanted).Usable() == nil })
 	operator := natstest.Connect(t, denied.URL(), nats.UserInfo("operator", "o"))
 	for _, op := range []string{"set.h1.a", "create.h1.a"} {
 		within2s(t, op, func() { reason(mustRequest(t, operator, "muster.declare."+op, stateBody("up")), wire.PermissionDenied) })
@@ -238,7 +238,7 @@ func provokeDeadlineExceeded(t *testing.T) parsedReply {
 	nc := natstest.Connect(t, s.URL())
 	outcome := func(op, body, want string) parsedReply {
 		t.Helper()
-		// The function can publish, and hears nothing: requests are sent before, and answered after.
+		// The replica can publish but receives nothing. Traffic is restored before each request.
 		p.OnClientBytes(nil)
 		p.DropToClient(false)
 		natstest.Eventually(t, startLimit, "the function answers", func() bool {

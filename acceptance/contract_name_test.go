@@ -31,9 +31,9 @@ var invalidNames = []string{
 	strings.Repeat("a", 65), strings.Repeat("a", 200),
 }
 
-// A name with white space cannot be sent as part of a subject: the protocol ends the subject there, and what comes is
-// another request or none. Subjects with an empty token the server gives to nobody: "no responders". Those names go where
-// they can be sent: into bodies, headers, and the command line.
+// sendable reports whether a name can be a subject token. White space ends the subject in the
+// protocol, and a subject with an empty token gets "no responders". Such names are tested in
+// bodies, headers and command lines instead.
 func sendable(name string) bool { return !strings.ContainsAny(name, " \t\r\n") }
 
 func TestNamesInSubjects(t *testing.T) {
@@ -65,7 +65,7 @@ func TestNamesInSubjects(t *testing.T) {
 				if !strings.Contains(e.Message, pattern) {
 					t.Errorf("%q: the message lacks the pattern: %s", subject, e.Message)
 				}
-				if !strings.Contains(name, ".") && e.Details["field"] != field { // with a dot it is not one name in one place
+				if !strings.Contains(name, ".") && e.Details["field"] != field { // a dot splits the name into two tokens
 					t.Errorf("%q: field %v, want %s", subject, e.Details["field"], field)
 				}
 			}
@@ -112,23 +112,23 @@ func TestNamesInBodiesAndHeaders(t *testing.T) {
 			if field, _ := e.Details["field"].(string); !strings.Contains(e.Message, pattern) || !strings.HasPrefix(field, "agents.") || len(field) > 300 {
 				t.Errorf("%.80q: %v %s", name, e.Details, e.Message)
 			}
-			if name != "" { // the beginning of the list
+			if name != "" { // an empty "after" starts at the beginning
 				refused(name, "muster.declare.list", fmt.Sprintf(`{"after":%s}`, quoted), "after")
 			}
 			if name != "_" && name != "-" && name != "_a" && name != "-a" && name != "_req" && name != "_INBOX" && !strings.ContainsAny(name, "\r\n\x00") &&
-				name == strings.TrimSpace(name) { // what headers can carry and ids may not be
+				name == strings.TrimSpace(name) { // valid as a header value, but not as an id
 				refused(name, "muster.declare.set.h1.a", stateBody("up"), "Muster-Request-Id", "Muster-Request-Id", name)
 			}
 		}
 		spy.checkNoOtherTraffic()
-		for _, name := range []string{"a", "Z", "0", "a_b-c", "a-", "a_", strings.Repeat("a", 64), "NUL", "true", "null"} { // that are names
+		for _, name := range []string{"a", "Z", "0", "a_b-c", "a-", "a_", strings.Repeat("a", 64), "NUL", "true", "null"} { // valid names
 			mustRequest(t, nc, "muster.declare.set."+name+"."+name, stateBody("up")).mustSucceed(t)
 			mustRequest(t, nc, "muster.declare.view."+name, "").mustSucceed(t)
 		}
 	})
 }
 
-// spy listens to everything in the account.
+// spy subscribes to all subjects in the account.
 type spy struct {
 	t    *testing.T
 	nc   *nats.Conn
@@ -160,7 +160,7 @@ func startSpy(t *testing.T, url string) *spy {
 	return s
 }
 
-// own says that the test itself publishes to a subject.
+// own records that the test itself publishes to a subject.
 func (s *spy) own(subject string) { s.ours[subject] = true }
 
 // checkNoOtherTraffic checks that, apart from the test's own requests and their replies, the spy
@@ -196,11 +196,12 @@ func (s *spy) checkNoOtherTraffic() {
 		}
 	}
 	if requests < 2 {
-		s.t.Error("the spy did not see the requests: nothing was shown")
+		s.t.Error("the spy did not see the test's requests, so the check proves nothing")
 	}
 }
 
-// rawConn speaks the client protocol by itself, since clients check subjects.
+// rawConn implements the client protocol directly, because client libraries reject invalid
+// subjects.
 type rawConn struct {
 	t  *testing.T
 	c  net.Conn
@@ -244,7 +245,7 @@ func (r *rawConn) request(subject, body string) (_ parsedReply, delivered bool) 
 		words := strings.Fields(line)
 		switch words[0] {
 		case "-ERR":
-			r.t.Fatalf("request %q: server says %s", subject, line)
+			r.t.Fatalf("request %q: the server sent %s", subject, line)
 		case "PING":
 			r.send("PONG\r\n")
 		case "MSG", "HMSG":

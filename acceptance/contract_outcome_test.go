@@ -114,7 +114,7 @@ func TestOutcome_OfEveryChange(t *testing.T) {
 			for _, c := range everyChange() {
 				var wrote atomic.Bool
 				sent := time.Now()
-				line.OnClientBytes(func(b []byte) { // the clock stands still until the request has to wait
+				line.OnClientBytes(func(b []byte) { // fake time does not advance until the request blocks
 					if bytes.Contains(b, []byte("PUB $KV.")) && time.Now().Equal(sent) {
 						wrote.Store(true)
 						line.DropToClient(true)

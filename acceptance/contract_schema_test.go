@@ -50,7 +50,7 @@ func (s jsonSchema) validate(at string, value any) string {
 		case s.Additional != nil:
 			member = *s.Additional
 		case len(s.Properties) > 0:
-			return fmt.Sprintf("%s has %s, of which nothing is said", at, name)
+			return fmt.Sprintf("%s has %s, which the schema does not define", at, name)
 		}
 		if wrong := member.validate(at+"."+name, v); wrong != "" {
 			return wrong
@@ -77,15 +77,15 @@ func kindOf(value any) string {
 	case string:
 		return "string"
 	case float64:
-		return "integer" // there are no others
+		return "integer" // replies contain no other numbers
 	case []any:
 		return "array"
 	}
 	return "object"
 }
 
-// What functions and sleds answer is what they say in their schemas, null and all.
-func TestSchemas_AreWhatIsAnswered(t *testing.T) {
+// The replies of functions and sleds match their schemas, including null values.
+func TestSchemas_MatchReplies(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		f.serve("declare", "join", "resolve")

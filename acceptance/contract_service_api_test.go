@@ -13,7 +13,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// microReply is what is said on $SRV, as its readers see it: pointers, so that what is missing or null shows.
+// microReply is a $SRV reply. Its fields are pointers, so that missing and null values are
+// detected.
 type microReply struct {
 	Type      string             `json:"type"`
 	Name      string             `json:"name"`
@@ -65,7 +66,7 @@ func TestServiceDescribesItself(t *testing.T) {
 					t.Errorf("%s: version %q is not SemVer", subject, m.Version)
 				}
 				if m.Metadata == nil || len(*m.Metadata) == 0 {
-					t.Errorf("%s: metadata is %v, must be an object that says something", subject, m.Metadata)
+					t.Errorf("%s: metadata is %v, want a non-empty object", subject, m.Metadata)
 				}
 			}
 		}
@@ -97,7 +98,7 @@ func TestServiceDescribesItself(t *testing.T) {
 				t.Errorf("%s: metadata %v lacks schemas", name, meta)
 			}
 			if op, ok := schemas[name]; name != "schema" && (!ok || op.Request.ID != meta["request_schema"] || op.Reply.ID != meta["reply_schema"]) {
-				t.Errorf("%s: metadata %v, but the schemas call themselves %q and %q", name, meta, op.Request.ID, op.Reply.ID)
+				t.Errorf("%s: metadata %v, but the schemas are named %q and %q", name, meta, op.Request.ID, op.Reply.ID)
 			}
 			a := mustRequest(t, nc, requestSubject(e.Subject, schemas[name].Subject), "")
 			t.Logf("%s: %.80s", a.subject, a.raw)
@@ -105,7 +106,7 @@ func TestServiceDescribesItself(t *testing.T) {
 	})
 }
 
-// micro asks on $SRV, which with one replica gets one reply.
+// micro sends a $SRV request, which gets one reply from the single replica.
 func micro(t *testing.T, nc *nats.Conn, subject string) microReply {
 	t.Helper()
 	msg, err := nc.Request(subject, nil, startLimit)
@@ -119,7 +120,7 @@ func micro(t *testing.T, nc *nats.Conn, subject string) microReply {
 	return m
 }
 
-// endpoints are those of $SRV.INFO by name.
+// endpoints holds the endpoints of $SRV.INFO by name.
 func endpoints(t *testing.T, nc *nats.Conn) map[string]microEndpoint {
 	t.Helper()
 	return endpointsOf(t, nc, "declare")
@@ -166,7 +167,7 @@ func schemasIn(t *testing.T, nc *nats.Conn, function string) map[string]opSchema
 
 var idToken = regexp.MustCompile(`<[a-z]+>`)
 
-// requestSubject is a subject that the endpoint listens on, with names for ids.
+// requestSubject returns a subject that the endpoint serves, with a name in place of each id.
 func requestSubject(endpoint, schema string) string {
 	if schema == "" {
 		return endpoint
@@ -174,7 +175,7 @@ func requestSubject(endpoint, schema string) string {
 	return idToken.ReplaceAllString(schema, "h1")
 }
 
-// What was asked shows in STATS, as `nats micro stats` reads them.
+// Requests are counted in the STATS reply that `nats micro stats` reads.
 func TestServiceStatsCount(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -187,14 +188,14 @@ func TestServiceStatsCount(t *testing.T) {
 			mustRequest(t, nc, "muster.declare.set.h1.a", "{}").mustFailWith(t, "InvalidRequest")
 		}
 		var stats []microEndpoint
-		natstest.Eventually(t, startLimit, "all requests are counted, which is done behind the answer", func() bool {
+		natstest.Eventually(t, startLimit, "all requests are counted, which happens after the reply", func() bool {
 			stats = micro(t, nc, "$SRV.STATS.muster-declare").Endpoints
 			i := slices.IndexFunc(stats, func(e microEndpoint) bool { return e.Name == "set" })
 			return i < 0 || stats[i].Requests == nil || *stats[i].Requests >= 5
 		})
 		for _, e := range stats {
 			if e.Requests == nil || e.Errors == nil || e.Average == nil || e.Data == nil || e.Data.NoReply == nil || e.Data.Panics == nil {
-				t.Errorf("%s: a member is missing: %+v", e.Name, e)
+				t.Errorf("%s: a field is missing: %+v", e.Name, e)
 				continue
 			}
 			asked, failed := 0, uint64(0)

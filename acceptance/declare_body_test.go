@@ -42,7 +42,7 @@ func invalidBodies() map[string]string {
 	return bodies
 }
 
-// wrongTypes are values of every type but one.
+// wrongTypes returns values of every JSON type but one.
 func wrongTypes(right string) []string {
 	var values []string
 	for kind, v := range map[string][]string{
@@ -105,7 +105,8 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 					refused(op, "wrong type", subject, string(b))
 				}
 			}
-			// Nothing, and nothing in it: what needs no member takes it, everything else says which one it misses.
+			// An empty body or null fields are accepted by ops without required fields. The other
+			// ops name the missing field.
 			nulls := "{"
 			for i, member := range slices.Sorted(maps.Keys(properties)) {
 				nulls += fmt.Sprintf("%.*s%q:null", min(i, 1), ",", member)
@@ -114,7 +115,7 @@ func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
 				asked++
 				got := mustRequest(t, nc, subject, body)
 				required := schemas[op].Request.Required
-				switch op { // a schema does not say that one of several fields is needed
+				switch op { // a schema cannot require one of several fields
 				case "undo":
 					required = []string{"revision"}
 				case "set", "create":

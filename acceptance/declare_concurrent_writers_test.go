@@ -7,8 +7,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// 64 callers each set an agent of their own on one hive at once, through two replicas. All succeed, within the default
-// deadline, and none is lost.
+// 64 callers concurrently set their own agents on one hive, through two replicas. All succeed
+// within the default deadline, and no change is lost.
 func TestWritersOfOneHive(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)

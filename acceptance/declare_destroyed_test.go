@@ -26,7 +26,7 @@ func TestDestroyedStaysDestroyed(t *testing.T) {
 			mustRequest(t, nc, a.subject("create."+hive+".a"), stateBody("up")).mustSucceed(t)
 			var destroyed atomic.Bool
 			var requests atomic.Int64
-			underWay := make(chan struct{})
+			inProgress := make(chan struct{})
 			errs := make([]error, 16)
 			var wg sync.WaitGroup
 			for i := range errs {
@@ -35,7 +35,7 @@ func TestDestroyedStaysDestroyed(t *testing.T) {
 					for n := 0; c.refusals < 5 && errs[i] == nil; n++ {
 						errs[i] = c.round(n)
 						if requests.Add(1) == int64(len(errs)) {
-							close(underWay)
+							close(inProgress)
 						}
 						if n%20 == 19 { // lets fake time advance
 							<-time.After(10 * time.Millisecond)
@@ -43,7 +43,7 @@ func TestDestroyedStaysDestroyed(t *testing.T) {
 					}
 				})
 			}
-			<-underWay
+			<-inProgress
 			destroy, err := requestWithRetry(nc, startLimit, replicas[round%2].subject("set."+hive+".a"), stateBody("destroyed"))
 			destroyed.Store(true)
 			wg.Wait()
@@ -71,14 +71,14 @@ func TestDestroyedStaysDestroyed(t *testing.T) {
 	})
 }
 
-// redeclarer sets an agent over and over.
+// redeclarer sets an agent repeatedly.
 type redeclarer struct {
 	nc          *nats.Conn
 	replica     *replica
 	hive        string
 	conditional bool
-	destroyed   *atomic.Bool // it was acknowledged
-	refusals    int          // since then
+	destroyed   *atomic.Bool // the destruction was acknowledged
+	refusals    int          // rejections since then
 	rev         uint64
 }
 
@@ -134,7 +134,7 @@ func lateWrite(t *testing.T, cached, conditional bool, want wire.Code) {
 	if conditional {
 		body = fmt.Sprintf(`{"state":"paused","if_revision":%d}`, rev)
 	}
-	// The replica is kept from receiving the record that it reads or, if it has it, the request.
+	// Delay the record that the replica reads or, if it is cached, the request.
 	last := `"subject":"` + wire.KeySubject(wire.BucketWanted, "h1")
 	if cached {
 		mustRequest(t, nc, delayed.subject("set.h1.a"), stateBody("offline")).mustSucceed(t)

@@ -9,15 +9,15 @@ import (
 )
 
 // Requests may fail while the bucket's leader changes, but no view may be stale.
-func TestSetHereViewThereWhileLeadersChange(t *testing.T) {
+func TestReadAfterWriteWhileLeadersChange(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	a, b := startReplicaPair(t, c.Node(0).URL(), c.Node(1).URL())
-	setHereViewThere(t, c.URLs(), a, b, func() { c.StepDown("KV_muster_wanted") })
+	checkReadAfterWrite(t, c.URLs(), a, b, func() { c.StepDown("KV_muster_wanted") })
 }
 
-// While the bucket's leader changes, requests may fail with an outcome that is unknown. Each is then repeated under its
-// id until its outcome is known, and counts as one that took as long.
+// While the bucket's leader changes, requests may fail with an unknown outcome. Each is retried
+// with its id until the outcome is known, and counts as one operation that spans all attempts.
 func TestLinearizableWhileLeadersChange(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)

@@ -42,7 +42,7 @@ func TestOneCreateWins(t *testing.T) {
 				winner = i
 			}
 			if winner < 0 {
-				t.Fatalf("round %d: nobody changed it", round)
+				t.Fatalf("round %d: no request made the change", round)
 			}
 			value, rev := kv.value("h1")
 			if want := fmt.Sprintf(`{"agents":{"a":{"state":%q}}}`, states[winner%3]); value != want {
@@ -76,7 +76,7 @@ func startLossyReplica(t *testing.T) (s *natstest.Node, r *replica, lose func(la
 	s = natstest.Start(t)
 	p := natstest.StartProxy(t, s.URL())
 	r = startReplica(t, p.URL(), "declareA")
-	t.Cleanup(p.Cut) // before the replica stops: an end in order would wait for the answers that were lost
+	t.Cleanup(p.Cut) // before the replica stops: a graceful stop would wait for the lost replies
 	lose = func(lasts time.Duration) {
 		p.OnClientBytes(func(b []byte) {
 			if words := bytes.Fields(b); len(words) > 1 && bytes.HasSuffix(words[0], []byte("PUB")) &&
@@ -94,7 +94,7 @@ func TestRetryAfterALostAckFindsItsOutcome(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		headers []string
-		before  string // what h1 holds
+		before  string // h1's initial record
 		second  bool   // another replica can take the retry
 		subject string
 		body    string
@@ -123,10 +123,10 @@ func lostAck(t *testing.T, before string, second bool, subject, body string, hea
 	first := mustRequestOnce(t, nc, r.subject(subject), body, headers...)
 	stored := kv.lastMessage("h1").Sequence
 	if first.failure == nil {
-		t.Fatalf("answered %s while nothing reached the function", first.raw)
+		t.Fatalf("got the reply %s while the replica received nothing", first.raw)
 	}
 	if first.failure.Details["outcome"] != string(wire.Unknown) {
-		t.Errorf("an unknown outcome is not said to be unknown: %s", first.raw)
+		t.Errorf("the outcome is not reported as unknown: %s", first.raw)
 	}
 	retryAt := r.subject(subject)
 	if second {
@@ -149,7 +149,8 @@ func lostAck(t *testing.T, before string, second bool, subject, body string, hea
 	}
 }
 
-// A line that is lost for less than the function has patience: it finds its own write, and nobody needs to retry.
+// If a write's ack is lost during a short outage, the replica finds its own write, and the caller
+// need not retry.
 func TestOwnWriteIsFound(t *testing.T) {
 	for name, headers := range map[string][]string{"without an id": nil, "with an id": {"Muster-Request-Id", "one"}} {
 		t.Run(name, func(t *testing.T) {
@@ -171,8 +172,9 @@ func TestOwnWriteIsFound(t *testing.T) {
 	}
 }
 
-// A change by somebody else between the attempts stays, and the retry still gets its own outcome.
-func TestNewerChangeStaysBehindARetry(t *testing.T) {
+// Another caller's change between two attempts is preserved, and the retry still gets its own
+// outcome.
+func TestRetryPreservesANewerChange(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s, r, lose := startLossyReplica(t)
 		nc := natstest.Connect(t, s.URL())

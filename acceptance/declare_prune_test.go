@@ -42,7 +42,7 @@ func TestDeclare_LifeOfAHive(t *testing.T) {
 		hive.signal(syscall.SIGKILL)
 		hive.waitExit(startLimit)
 		declare("set h1 web --state destroyed", `"changed":true`)
-		<-time.After(wire.ReportStale) // remove waits for a hive until it is silent
+		<-time.After(wire.ReportStale) // remove requires the hive to be silent
 		declare("remove h1 --confirm h1 --output table", "unconfirmedweb")
 	})
 }

@@ -14,18 +14,18 @@ import (
 	"muster/runtime/natstest"
 )
 
-func TestSetHereViewThere(t *testing.T) {
+func TestReadAfterWrite(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		a, b := startReplicaPair(t, s.URL(), s.URL())
-		setHereViewThere(t, []string{s.URL()}, a, b, nil)
+		checkReadAfterWrite(t, []string{s.URL()}, a, b, nil)
 	})
 }
 
-// setHereViewThere has 24 callers set through a and at once view through b: half of them on their
-// own hives, half on a shared one. If disturb is given, it is called three times meanwhile. In
-// real time a request may fail with a retryable error.
-func setHereViewThere(t *testing.T, urls []string, a, b *replica, disturb func()) {
+// checkReadAfterWrite has 24 callers set through a and immediately view through b: half of them on
+// their own hives, half on a shared one. If disturb is given, it is called three times meanwhile.
+// In real time a request may fail with a retryable error.
+func checkReadAfterWrite(t *testing.T, urls []string, a, b *replica, disturb func()) {
 	const callers, viewsPerPhase = 24, 400
 	conns := make([]*nats.Conn, len(urls))
 	for i, url := range urls {
@@ -40,7 +40,7 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, disturb func()
 	}
 	errs := make(chan error, callers)
 	end := time.Now().Add(2 * recoveryLimit)
-	goesOn := func() bool {
+	keepGoing := func() bool {
 		return views.Load() < lastView.Load() && len(errs) == 0 && !t.Failed() && time.Now().Before(end)
 	}
 	var wg sync.WaitGroup
@@ -52,11 +52,11 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, disturb func()
 			if i%2 == 0 {
 				hive, agent = "shared", fmt.Sprintf("a%d", i)
 			}
-			for n := 0; goesOn(); n++ {
+			for n := 0; keepGoing(); n++ {
 				st := []string{"up", "paused"}[n%2]
 				set, err := requestWithRetry(nc, startLimit, a.subject("set."+hive+"."+agent), stateBody(st))
 				if err == nil && set.failure != nil && set.failure.Retryable && !network.Replaced() {
-					<-time.After(20 * time.Millisecond) // as a caller would, before it asks again
+					<-time.After(20 * time.Millisecond) // back off before the retry
 					continue
 				}
 				if err != nil || set.failure != nil {
@@ -69,7 +69,7 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, disturb func()
 				}
 				view, err := requestWithRetry(nc, startLimit, b.subject("view."+hive), "")
 				if err == nil && view.failure != nil && view.failure.Retryable && !network.Replaced() {
-					<-time.After(20 * time.Millisecond) // as a caller would, before it asks again
+					<-time.After(20 * time.Millisecond) // back off before the retry
 					continue
 				}
 				if err != nil || view.failure != nil {
@@ -87,7 +87,7 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, disturb func()
 	if disturb != nil {
 		for range 3 {
 			seen := views.Load()
-			natstest.Eventually(t, recoveryLimit, "views go on", func() bool { return views.Load() > seen+viewsPerPhase || !goesOn() })
+			natstest.Eventually(t, recoveryLimit, "views continue", func() bool { return views.Load() > seen+viewsPerPhase || !keepGoing() })
 			disturb()
 		}
 		lastView.Store(views.Load() + viewsPerPhase)
@@ -102,7 +102,7 @@ func setHereViewThere(t *testing.T, urls []string, a, b *replica, disturb func()
 	}
 }
 
-// raise makes v at least n and returns what it is then.
+// raise sets v to at least n and returns the new value.
 func raise(v *atomic.Uint64, n uint64) uint64 {
 	for {
 		old := v.Load()

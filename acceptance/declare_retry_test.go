@@ -10,8 +10,9 @@ import (
 	"muster/wire"
 )
 
-// A request with an id gets its first outcome again, whatever was done to the hive by hand meanwhile, and does nothing.
-func TestRetryAcrossHandWork(t *testing.T) {
+// A retry gets its first outcome and changes nothing, even after direct writes to the hive's
+// record.
+func TestRetryAcrossDirectWrites(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		a, b := startReplicaPair(t, s.URL(), s.URL())
@@ -21,7 +22,7 @@ func TestRetryAcrossHandWork(t *testing.T) {
 		for _, op := range []struct{ ids, body, other string }{
 			{"set.%s.a", stateBody("up"), stateBody("paused")},
 			{"create.%s.new", stateBody("up"), stateBody("paused")},
-			{"create.%s.z", stateBody("up"), stateBody("paused")}, // changes nothing: it is there
+			{"create.%s.z", stateBody("up"), stateBody("paused")}, // changes nothing: the agent exists
 			{"apply.%s", `{"agents":{"a":{"state":"up"},"b":{"state":"offline"}}}`, `{"agents":{"a":{"state":"up"}}}`},
 			{"set.%s.a", `{"state":"up","reply":"brief"}`, `{"state":"up"}`},
 		} {
@@ -50,7 +51,8 @@ func TestRetryAcrossHandWork(t *testing.T) {
 				}
 			}
 		}
-		// The same content in another form is the same; another subject is another request; a failure is judged anew.
+		// An equivalent body is the same request, another subject is another request, and a failed
+		// request is evaluated again.
 		mustRequest(t, nc, a.subject("set.h1.a"), `{"state":"up","reply":"brief"}`, "Muster-Request-Id", "form")
 		kv.put("h1", `{"agents":{}}`)
 		first := mustRequest(t, nc, a.subject("set.h1.a"), `{"state":"up","reply":"brief"}`, "Muster-Request-Id", "form2").mustSucceed(t)
@@ -71,7 +73,7 @@ func TestRetryAcrossHandWork(t *testing.T) {
 	})
 }
 
-// Some requests touch more than one record. Their retries, too, leave alone what others have done since.
+// Retries of requests that write several records also preserve later changes.
 func TestRetryAcrossNewerChanges(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)

@@ -11,7 +11,8 @@ import (
 	"muster/wire"
 )
 
-// One after the other through both replicas, so that what one of them remembers of the key is old whenever it is used.
+// Requests alternate between two replicas, so each replica's cached record is outdated when it is
+// used.
 func TestDeclareOverAMarker(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -32,7 +33,7 @@ func TestDeclareOverAMarker(t *testing.T) {
 			for _, way := range ways {
 				for round := range 2 {
 					name := fmt.Sprintf("purge %t, %s %s, round %d", purge, way.op, way.body, round)
-					for _, r := range []*replica{a, b} { // both know the hive as it is before
+					for _, r := range []*replica{a, b} { // both cache the record
 						mustRequest(t, nc, r.subject("set.h1.other"), stateBody("up")).mustSucceed(t)
 						mustRequest(t, nc, r.subject("view.h1"), "").mustSucceed(t)
 					}
@@ -57,7 +58,7 @@ func TestDeclareOverAMarker(t *testing.T) {
 	})
 }
 
-// The same kind of fault without a marker: `nats stream purge --subject` leaves none.
+// The record is removed without a marker, as by `nats stream purge --subject`.
 func TestDeclareWhereAPurgeLeftNoMarker(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -91,8 +92,8 @@ func TestDeclareWhereAPurgeLeftNoMarker(t *testing.T) {
 	})
 }
 
-// And the whole bucket deleted and made anew: nothing is declared any more, from the first moment.
-func TestDeclareInABucketMadeAnew(t *testing.T) {
+// After the bucket is deleted and recreated, no request sees the old declarations.
+func TestDeclareInARecreatedBucket(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		a, b := startReplicaPair(t, s.URL(), s.URL())
@@ -114,10 +115,10 @@ func TestDeclareInABucketMadeAnew(t *testing.T) {
 		for _, r := range []*replica{a, b} {
 			got := mustRequest(t, nc, r.subject("view.h1"), "")
 			if got.failure == nil || got.failure.Code != wire.HiveNotDeclared && got.failure.Code != wire.Unavailable {
-				t.Errorf("%s of a bucket that was made anew: %s", got.subject, got.raw)
+				t.Errorf("%s after the bucket was recreated: %s", got.subject, got.raw)
 			}
 		}
-		natstest.Eventually(t, startLimit, "the bucket made anew takes a declaration of both replicas", func() bool {
+		natstest.Eventually(t, startLimit, "both replicas write to the recreated bucket", func() bool {
 			return succeeds(nc, a.subject("set.h1.a"), stateBody("up")) && succeeds(nc, b.subject("set.h1.b"), stateBody("up"))
 		})
 		d := mustRequest(t, nc, a.subject("view.h1"), "").mustSucceed(t)
@@ -127,7 +128,7 @@ func TestDeclareInABucketMadeAnew(t *testing.T) {
 	})
 }
 
-// succeeds tells whether a request is answered with a success.
+// succeeds reports whether a request succeeds.
 func succeeds(nc *nats.Conn, subject, body string) bool {
 	a, err := tryRequest(nc, startLimit, subject, body)
 	return err == nil && a.failure == nil
@@ -147,7 +148,7 @@ func TestIfRevisionOfTwoWritesAgo(t *testing.T) {
 				t.Errorf("%s %s: details %v, the current revision is %d", subject, body, e.Details, current)
 			}
 		}
-		// All that takes if_revision, on that revision of h1.
+		// conditional returns every request that accepts if_revision, for that revision of h1.
 		conditional := func(rev uint64) map[string]string {
 			return map[string]string{
 				"set.h1.a":    fmt.Sprintf(`{"state":"up","if_revision":%d}`, rev),
@@ -182,7 +183,7 @@ func TestIfRevisionOfTwoWritesAgo(t *testing.T) {
 			t.Fatalf("refused requests moved the revision from %d to %d", current, rev)
 		}
 
-		marker := kv.remove("h1", false) // a marker's revision is nobody's to name
+		marker := kv.remove("h1", false) // a marker's revision is not a valid if_revision
 		for subject, body := range conditional(marker) {
 			mismatch(a.subject(subject), body, 0)
 			mismatch(b.subject(subject), body, 0)
@@ -192,8 +193,8 @@ func TestIfRevisionOfTwoWritesAgo(t *testing.T) {
 	})
 }
 
-// The kind of the fault under load: while both replicas write the hive, a condition that has passed is still told apart
-// from a failure, and one that holds wins at most once for a revision.
+// Of concurrent requests with the same if_revision, through two replicas, exactly one succeeds. The
+// others get RevisionMismatch with the current revision.
 func TestIfRevisionWhileOthersWrite(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)

@@ -12,7 +12,7 @@ import (
 	"muster/wire"
 )
 
-// longName makes distinct names of the greatest length.
+// longName returns distinct names of the maximum length.
 func longName(i int) string { return fmt.Sprintf("%05d", i) + strings.Repeat("x", 59) }
 
 // manyAgentsBody returns an apply body with n long-named agents in state s, numbered starting at
@@ -39,7 +39,7 @@ func TestRecordGrowsUntilRefused(t *testing.T) {
 		nc := natstest.Connect(t, s.URL())
 		kv := wantedBucket(t, nc)
 		agents := 0
-		for ; ; agents += 50 { // by fifties, and then one by one
+		for ; ; agents += 50 { // in steps of 50, and then of 1
 			if got := mustRequest(t, nc, "muster.declare.apply.h1", manyAgentsBody(agents, 50, "up")); got.failure != nil {
 				checkTooLarge(t, got)
 				break
@@ -77,7 +77,7 @@ func TestRecordGrowsUntilRefused(t *testing.T) {
 		checkNoTimeout(t, "declare a new small hive", func() {
 			mustRequest(t, nc, "muster.declare.create.h2.a", stateBody("up")).mustSucceed(t)
 		})
-		// Every agent of a full hive can still be given the longest state there is.
+		// Every agent of a full hive can still be given the state with the longest name.
 		mustRequest(t, nc, "muster.declare.apply.h1", manyAgentsBody(0, agents/2, "destroyed")).mustSucceed(t)
 		mustRequest(t, nc, "muster.declare.apply.h1", manyAgentsBody(agents/2, agents-agents/2, "destroyed")).mustSucceed(t)
 		checkNoTimeout(t, "view the full hive", func() {
@@ -110,7 +110,8 @@ func checkNoTimeout(t *testing.T, what string, f func()) {
 	}
 }
 
-// A body larger than the product takes, and records of others' making that are larger than a reply may be.
+// Muster rejects oversized request bodies, and directly written records that are too large for a
+// reply.
 func TestLargeBodiesAndRecordsAreRefused(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -157,7 +158,7 @@ func TestPagesFitASmallServer(t *testing.T) {
 		}
 		for _, limit := range []int{0, 1000, 999, 100} {
 			if got := listAllPages(t, nc, limit); strings.Join(got, " ") != strings.Join(names, " ") {
-				t.Errorf("pages of %d hold %d hives in this order: %.200v, want all %d in theirs", limit, len(got), got, hives)
+				t.Errorf("pages of %d hold %d hives in this order: %.200v, want all %d in order", limit, len(got), got, hives)
 			}
 		}
 		checkNoTimeout(t, "view", func() {
@@ -165,14 +166,14 @@ func TestPagesFitASmallServer(t *testing.T) {
 				t.Errorf("%d agents", len(d.Agents))
 			}
 		})
-		// One record by hand that no reply can carry.
+		// Store a record that is too large for any reply.
 		wantedBucket(t, nc).put("huge", `{"agents":{"a":{"state":"up"}`+strings.Repeat(" ", smallMaxPayload-8<<10)+"}}")
 		checkNoTimeout(t, "view a record larger than a reply", func() {
 			if got := mustRequest(t, nc, "muster.declare.view.huge", ""); got.failure != nil {
 				checkTooLarge(t, got)
 			}
 		})
-		checkNoTimeout(t, "status of it", func() {
+		checkNoTimeout(t, "status of that record", func() {
 			if got := mustRequest(t, nc, "muster.declare.status.huge", ""); got.failure != nil {
 				checkTooLarge(t, got)
 			}

@@ -18,7 +18,8 @@ import (
 
 func undoOf(revision uint64) string { return fmt.Sprintf(`{"revision":%d,"agents":["web"]}`, revision) }
 
-// Sixteen writers keep changing agents of their own, through two replicas. An undo beside them gets through, and costs none of them a change.
+// Sixteen writers keep changing their own agents through two replicas. A concurrent undo succeeds
+// and loses none of their changes.
 func TestUndo_BesideSixteenWriters(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -32,7 +33,7 @@ func TestUndo_BesideSixteenWriters(t *testing.T) {
 			writing := make(chan struct{})
 			for i := range 16 {
 				writers.Go(func() {
-					for n := range 12 { // together fewer than the bucket keeps
+					for n := range 12 { // in total fewer revisions than the bucket keeps
 						subject := []*replica{a, b}[i%2].subject(fmt.Sprintf("set.h1.w%d", i))
 						got, err := requestWithRetry(nc, startLimit, subject, stateBody([]string{"offline", "up"}[n%2]))
 						if wrote.Add(1) == 16 {
@@ -59,7 +60,8 @@ func TestUndo_BesideSixteenWriters(t *testing.T) {
 	})
 }
 
-// An undo and a removal whose replica was killed are repeated on another one. They are answered as before, and what came since stays.
+// An undo and a removal are retried on another replica after the first was killed. They get their
+// first outcomes, and later changes are preserved.
 func TestUndo_RepeatedAfterACrash(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -68,7 +70,7 @@ func TestUndo_RepeatedAfterACrash(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		first := serveProcess(t, s.URL(), "declare") // meanwhile all servers hear of the subscription
+		first := serveProcess(t, s.URL(), "declare") // meanwhile the subscription propagates to all servers
 		mustRequest(t, nc, "muster.declare.set.h1.web", stateBody("up")).mustSucceed(t)
 		paused := mustRequest(t, nc, "muster.declare.set.h1.web", stateBody("paused")).mustSucceed(t)
 		mustRequest(t, nc, "muster.declare.label.h1", `{"labels":{"zone":"a","old":"yes"}}`).mustSucceed(t)
@@ -95,7 +97,7 @@ func TestUndo_RepeatedAfterACrash(t *testing.T) {
 		var labelled wire.Labelled
 		mustRequest(t, nc, "muster.declare.label.h1", "").mustDecode(t, &labelled)
 		if now := mustRequest(t, nc, "muster.declare.view.h1", "").mustSucceed(t); now.Revision != since.Revision || fmt.Sprint(labelled.Labels) != "map[zone:a]" {
-			t.Errorf("what came since has become %+v, %v", now, labelled.Labels)
+			t.Errorf("the later change has become %+v, %v", now, labelled.Labels)
 		}
 		for i, operation := range []string{"", "", "", wire.KVDelete, ""} {
 			m, err := events.NextMsg(startLimit)
@@ -106,8 +108,9 @@ func TestUndo_RepeatedAfterACrash(t *testing.T) {
 	})
 }
 
-// Requests of two users that come at once are never one revision: history names each change's own user.
-func TestWho_OfTwoUsersAtOnce(t *testing.T) {
+// Concurrent requests of two users are never batched into one revision, so history names the right
+// user for each change.
+func TestCallerIdentity_OfConcurrentUsers(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := startAuthServer(t, "conf", "", "function:all", "operator:a", "operator:b")
 		launch(t, s.argsAs("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
@@ -125,21 +128,21 @@ func TestWho_OfTwoUsersAtOnce(t *testing.T) {
 		all.Wait()
 		var past wire.History
 		mustRequest(t, conns["a"], "muster.declare.history.h1", `{"limit":100}`).mustDecode(t, &past)
-		told := 0
+		recorded := 0
 		for _, c := range past.Changes {
 			for name := range c.Agents {
-				if told++; c.By != s.key(t, "operator."+name[:1]) {
+				if recorded++; c.By != s.key(t, "operator."+name[:1]) {
 					t.Errorf("revision %d by %s has changed %s", c.Revision, c.By, name)
 				}
 			}
 		}
-		if told != 80 {
-			t.Errorf("%d of 80 changes are told", told)
+		if recorded != 80 {
+			t.Errorf("history shows %d of 80 changes", recorded)
 		}
 	})
 }
 
-// BenchmarkHistory asks for the history of a hive of 20 agents that has as many revisions as are kept.
+// BenchmarkHistory requests the full history of a hive with 20 agents.
 func BenchmarkHistory(b *testing.B) {
 	url := startServers(b, 1)[0].url
 	serveProcess(b, url)

@@ -10,7 +10,7 @@ import (
 	"muster/wire"
 )
 
-// What operators, or later versions of the product, may have put into a record.
+// handmade is a record with fields that an operator or a later version of Muster may have added.
 const handmade = `{"top":9007199254740993,"agents":{` +
 	`"a":{"state":"up","hw":{"serial":9007199254740993,"r":1.10,"e":1E+2,"z":-0,"list":[1, 2,{"deep":null}]}},` +
 	`"b":{"note":"é \u00e9 \/","state":"offline","n":0.1e-7},` +
@@ -23,7 +23,7 @@ var unknownFields = []string{
 	"top", "nested", "text", "empty", "null", "agents.a.hw", "agents.b.note", "agents.b.n",
 }
 
-func TestUnknownMembersStay(t *testing.T) {
+func TestUnknownFieldsArePreserved(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		a, b := startReplicaPair(t, s.URL(), s.URL())
@@ -48,7 +48,7 @@ func TestUnknownMembersStay(t *testing.T) {
 				t.Errorf("after %s: %s is %s, want %s", step.op, step.agent, got, step.want)
 			}
 			if step.want == "destroyed" {
-				gone["agents."+step.agent] = true // its own may go
+				gone["agents."+step.agent] = true // a destroyed agent may lose its unknown fields
 			}
 			for _, path := range unknownFields {
 				want, got := jsonField(t, handmade, path), jsonField(t, value, path)
@@ -77,8 +77,8 @@ func jsonField(t *testing.T, value, path string) json.RawMessage {
 	return raw
 }
 
-// An agent whose state a later version knows, and an object that cannot be read at all.
-func TestWhatCannotBeReadStays(t *testing.T) {
+// Agents with a state from a later version, and unreadable records, are never overwritten.
+func TestUnreadableRecordsArePreserved(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
@@ -111,20 +111,20 @@ func TestWhatCannotBeReadStays(t *testing.T) {
 				t.Errorf("%s is viewed as %s", raw, got.raw)
 			}
 		}
-		for i, whole := range []string{"", "null", "[]", `"x"`, "7", "{", `{"agents":[]}`, `{"agents":null}`, `{"agents":{"a":{"state":"up"}}} x`, "\xff\xfe"} {
+		for i, corrupt := range []string{"", "null", "[]", `"x"`, "7", "{", `{"agents":[]}`, `{"agents":null}`, `{"agents":{"a":{"state":"up"}}} x`, "\xff\xfe"} {
 			hive := fmt.Sprintf("broken%d", i)
-			rev := kv.put(hive, whole)
+			rev := kv.put(hive, corrupt)
 			for _, op := range []string{"set." + hive + ".a", "create." + hive + ".a"} {
 				got := mustRequest(t, nc, "muster.declare."+op, stateBody("up"))
 				if got.failure == nil || got.failure.Code != wire.CorruptRecord {
-					t.Errorf("%s over %q: %s", op, whole, got.raw)
+					t.Errorf("%s over %q: %s", op, corrupt, got.raw)
 				}
 			}
 			if got := mustRequest(t, nc, "muster.declare.view."+hive, ""); got.failure == nil || got.failure.Code != wire.CorruptRecord {
-				t.Errorf("view of %q: %s", whole, got.raw)
+				t.Errorf("view of %q: %s", corrupt, got.raw)
 			}
-			if value, at := kv.value(hive); value != whole || at != rev {
-				t.Errorf("%q was written over: %q", whole, value)
+			if value, at := kv.value(hive); value != corrupt || at != rev {
+				t.Errorf("%q was overwritten: %q", corrupt, value)
 			}
 		}
 		var page struct {
@@ -132,7 +132,7 @@ func TestWhatCannotBeReadStays(t *testing.T) {
 		}
 		mustRequest(t, nc, "muster.declare.list", "").mustDecode(t, &page)
 		if len(page.Hives) != 17 {
-			t.Errorf("%d hives listed, want all 17, those that cannot be read too", len(page.Hives))
+			t.Errorf("%d hives listed, want all 17, including the unreadable ones", len(page.Hives))
 		}
 	})
 }

@@ -67,14 +67,14 @@ func (c *changeWriter) countChanges(subject string) (n int) {
 // several.
 func (c *changeWriter) checkOneEventEach() {
 	c.t.Helper()
-	var heard map[string]int
+	var counts map[string]int
 	missing := func() (ids []string) {
-		heard = c.events()
+		counts = c.events()
 		for i := 1; i <= c.sent; i++ {
 			if c.lostRange != nil && i >= c.lostRange[0] && i <= c.lostRange[1] {
 				continue
 			}
-			if id := fmt.Sprintf("r%d", i); heard[id] == 0 {
+			if id := fmt.Sprintf("r%d", i); counts[id] == 0 {
 				ids = append(ids, id)
 			}
 		}
@@ -84,11 +84,11 @@ func (c *changeWriter) checkOneEventEach() {
 		<-time.After(500 * time.Millisecond)
 	}
 	if ids := missing(); len(ids) > 0 {
-		c.t.Errorf("%d of %d changes are no events: %v", len(ids), c.sent, ids)
+		c.t.Errorf("%d of %d changes have no event: %v", len(ids), c.sent, ids)
 	}
 	for i := 1; i <= c.sent; i++ {
-		if id := fmt.Sprintf("r%d", i); heard[id] > 1 && !c.allowDuplicates {
-			c.t.Errorf("%s is %d events", id, heard[id])
+		if id := fmt.Sprintf("r%d", i); counts[id] > 1 && !c.allowDuplicates {
+			c.t.Errorf("%s has %d events", id, counts[id])
 		}
 	}
 }
@@ -104,7 +104,7 @@ func withoutEventReads() natstest.Option {
 	})
 }
 
-// Hives go on past what their buckets keep unread, on every release, whoever serves.
+// Every change is one event, even when a hive has more changes than its bucket's history holds.
 func TestEventsOfManyChanges(t *testing.T) {
 	for name, options := range map[string][]natstest.Option{"who may read events": nil, "who may not": {withoutEventReads()}} {
 		t.Run(name, func(t *testing.T) {
@@ -157,17 +157,18 @@ func (l *streamSnapshot) restore(streams ...string) {
 	l.server.Up()
 }
 
-// The server dies, and comes back without the last seconds of some of its streams. What is changed then are events, once.
+// The server restarts without the last seconds of some streams. Each later change is exactly one
+// event.
 func TestEventsAfterLostSeconds(t *testing.T) {
 	const bucket = "KV_muster_wanted"
 	for name, c := range map[string]struct {
 		lost    []string
 		options []natstest.Option
 	}{
-		"of the bucket":                          {lost: []string{bucket}},
-		"of the bucket, for who reads no events": {lost: []string{bucket}, options: []natstest.Option{withoutEventReads()}},
-		"of the events":                          {lost: []string{wire.StreamEvents}},
-		"of both":                                {lost: []string{bucket, wire.StreamEvents}},
+		"of the bucket": {lost: []string{bucket}},
+		"of the bucket, without permission to read events": {lost: []string{bucket}, options: []natstest.Option{withoutEventReads()}},
+		"of the events": {lost: []string{wire.StreamEvents}},
+		"of both":       {lost: []string{bucket, wire.StreamEvents}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -190,9 +191,9 @@ func TestEventsAfterLostSeconds(t *testing.T) {
 	}
 }
 
-// While nobody serves, a bucket loses its last seconds, and records are put by hand. Whoever serves next makes one event of
-// them, with what is there now.
-func TestEventsOfWhatNobodyWatched(t *testing.T) {
+// While no replica runs, a bucket loses its last seconds and records are written directly. The next
+// replica publishes one event with the current value.
+func TestEventsOfChangesWithoutAReplica(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		const puts = 20
 		l := &streamSnapshot{t: t, server: natstest.StartOne(t)}
@@ -217,12 +218,12 @@ func TestEventsOfWhatNobodyWatched(t *testing.T) {
 		serveProcess(t, l.server.URL(), "declare")
 		made.write(5, 2)
 		made.checkOneEventEach()
-		natstest.Eventually(t, startLimit, "the last event says what is there", func() bool {
+		natstest.Eventually(t, startLimit, "the last event has the current value", func() bool {
 			m, err := made.stream("MUSTER_EVENTS").GetLastMsgForSubject(testContext(t), "muster.event.hive.byhand")
 			return err == nil && bytes.Equal(m.Data, last.Data)
 		})
 		if n := made.countChanges("muster.event.hive.byhand"); n != puts {
-			t.Errorf("%d changes by hand, the events tell of %d", puts, n)
+			t.Errorf("%d direct changes, but the events represent %d", puts, n)
 		}
 	})
 }

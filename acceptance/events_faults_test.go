@@ -23,7 +23,7 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	a, b := startReplicaPair(t, c.Node(0).URL(), c.Node(1).URL())
-	heard := watchEvents(t, c.URL())
+	received := watchEvents(t, c.URL())
 	nc := natstest.Connect(t, c.Node(2).URL())
 	stop, cancel := context.WithCancel(t.Context())
 	var changed, failed atomic.Uint64
@@ -46,7 +46,7 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 	}
 	moreChanges := func() {
 		before := changed.Load()
-		natstest.Eventually(t, recoveryLimit, "changes go on", func() bool { return changed.Load() > before+500 })
+		natstest.Eventually(t, recoveryLimit, "changes continue", func() bool { return changed.Load() > before+500 })
 	}
 	moreChanges()
 	c.StepDown("MUSTER_EVENTS")
@@ -58,15 +58,15 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 	moreChanges()
 	cancel()
 	wg.Wait()
-	c.WaitReady() // a request to a server that has just begun, or during an election, gets no answer
+	c.WaitReady() // a request gets no reply from a server that is starting, or during an election
 	c.StreamLeader("KV_muster_wanted")
 	rev := wantedBucket(t, natstest.Connect(t, c.URL())).lastMessage("hot").Sequence
-	heard.waitRevision("muster.event.hive.hot", rev)
-	if n := heard.totalCount("muster.event.hive.hot"); uint64(n) != rev { // the bucket holds nothing else
+	received.waitRevision("muster.event.hive.hot", rev)
+	if n := received.totalCount("muster.event.hive.hot"); uint64(n) != rev { // the bucket holds nothing else
 		t.Errorf("%d events of %d revisions", n, rev)
 	}
-	if heard.missingIDs > 0 { // no more is written
-		t.Errorf("%d events without the message id by which the server would know a repeat", heard.missingIDs)
+	if received.missingIDs > 0 { // the writers have stopped
+		t.Errorf("%d events lack the message id by which the server deduplicates", received.missingIDs)
 	}
 	t.Logf("%d changes (%d failed) in %d revisions", changed.Load(), failed.Load(), rev)
 }
@@ -82,14 +82,14 @@ func TestEventsGoOnWhenTheirServerIsKilled(t *testing.T) {
 		replicas = append(replicas, serveProcess(t, url, "declare", "--replicas", "3"))
 	}
 	nc := natstest.Connect(t, url)
-	heard, err := nc.SubscribeSync("muster.event.hive.*")
+	received, err := nc.SubscribeSync("muster.event.hive.*")
 	if err != nil {
 		t.Fatal(err)
 	}
 	natstest.Eventually(t, startLimit, "a write is stored", func() bool { // three processes sync it
 		return succeeds(nc, "muster.declare.set.before.a", stateBody("up"))
 	})
-	if _, err := heard.NextMsg(startLimit); err != nil {
+	if _, err := received.NextMsg(startLimit); err != nil {
 		t.Fatalf("no event: %v", err)
 	}
 	leader := ""
@@ -114,7 +114,7 @@ func TestEventsGoOnWhenTheirServerIsKilled(t *testing.T) {
 	})
 	var m *nats.Msg
 	natstest.Eventually(t, recoveryLimit, "the event of a write after the kill", func() bool {
-		m, err = heard.NextMsg(100 * time.Millisecond)
+		m, err = received.NextMsg(100 * time.Millisecond)
 		return err == nil && m.Subject == "muster.event.hive.after"
 	})
 	intervened := slices.ContainsFunc(replicas, func(p *program) bool { return strings.Contains(p.err.String(), "requested a leader election") })

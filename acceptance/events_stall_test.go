@@ -18,7 +18,7 @@ import (
 	"muster/wire"
 )
 
-// leaderOf is the server that leads a stream.
+// leaderOf returns the server that leads a stream.
 func leaderOf(t testing.TB, nc *nats.Conn, stream string) (name string) {
 	t.Helper()
 	natstest.Eventually(t, recoveryLimit, fmt.Sprintf("%s has a leader", stream), func() bool {
@@ -35,9 +35,10 @@ func leaderOf(t testing.TB, nc *nats.Conn, stream string) (name string) {
 	return name
 }
 
-// A disk that was lost took the buckets and the events stream with it. Who saw them there does not make the stream again before
-// its buckets are: the server would look for them only now and then, and hot hives would wait for it.
-func TestEventsAreMadeAgainBehindTheirBuckets(t *testing.T) {
+// The buckets and the events stream are lost, as with a disk. A running replica must not recreate
+// the stream before its source buckets exist, because the server retries missing sources only
+// occasionally, and frequently changed hives would stall meanwhile.
+func TestEventsStreamIsRecreatedAfterItsBuckets(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		old := startReplica(t, s.URL(), "declareA")
@@ -47,22 +48,23 @@ func TestEventsAreMadeAgainBehindTheirBuckets(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		natstest.Eventually(t, startLimit, "the replica says what the events stream waits for", func() bool {
+		natstest.Eventually(t, startLimit, "the replica reports what the events stream waits for", func() bool {
 			return slices.ContainsFunc(old.bus.Checks(testContext(t), []runtime.Function{old.fn}), func(c runtime.Check) bool {
 				return c.Name == "stream "+wire.StreamEvents && strings.Contains(c.Detail, "are both missing")
 			})
 		})
 		if _, err := js.Stream(testContext(t), wire.StreamEvents); !errors.Is(err, jetstream.ErrStreamNotFound) {
-			t.Errorf("the events stream is there without its buckets: %v", err)
+			t.Errorf("the events stream exists without its buckets: %v", err)
 		}
 		startReplica(t, s.URL(), "declareB")
 		old.waitReady()
 	})
 }
 
-// No answer is not the answer that a bucket is there: on a busy server it may come too late, and where only declare runs nobody
-// would make the other buckets later. Here it never comes, since the replica may not ask.
-func TestEventsAreMadeBehindBucketsThatNobodyTellsOf(t *testing.T) {
+// A missing reply does not prove that a bucket exists. A busy server may reply too late, and if
+// only declare runs, no other function creates the bucket later. Here the request is not permitted,
+// so it never gets a reply.
+func TestEventsStreamIsCreatedAfterUnverifiedBuckets(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t, natstest.With(func(o *server.Options) {
 			o.Users = []*server.User{
@@ -77,9 +79,9 @@ func TestEventsAreMadeBehindBucketsThatNobodyTellsOf(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, startLimit, "the events stream is made", func() bool { _, err := js.Stream(testContext(t), wire.StreamEvents); return err == nil })
+		natstest.Eventually(t, startLimit, "the events stream is created", func() bool { _, err := js.Stream(testContext(t), wire.StreamEvents); return err == nil })
 		if _, err := js.Stream(testContext(t), "KV_muster_racks"); err != nil {
-			t.Errorf("the events stream is there, and a bucket that it takes is not: %v", err)
+			t.Errorf("the events stream exists, but one of its source buckets does not: %v", err)
 		}
 		// The server creates its source consumers shortly. One created during shutdown would stop fake time.
 		<-time.After(5 * time.Second)

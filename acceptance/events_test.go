@@ -52,7 +52,7 @@ func (e *eventWatcher) onEvent(m jetstream.Msg) {
 	if id := h.Get("Nats-Msg-Id"); id == "" || h.Get("ce-id") != "" && id != h.Get("ce-id") {
 		e.missingIDs++
 	}
-	// The origin is the server's own account of where the message was: stream, sequence, and more.
+	// The server sets the origin, which starts with the message's source stream and sequence.
 	var stream, revision string
 	if _, err := fmt.Sscanf(h.Get("Nats-Stream-Source"), "%s %s", &stream, &revision); err != nil {
 		e.gaps = append(e.gaps, "no origin: "+h.Get("Nats-Stream-Source"))
@@ -70,7 +70,7 @@ func (e *eventWatcher) onEvent(m jetstream.Msg) {
 	if previous, known := h.Get("ce-previous"), e.last[subject]; previous == "" {
 		e.markers++
 	} else if known != "" && previous != known {
-		e.gaps = append(e.gaps, fmt.Sprintf("%s: revision %s follows %s, heard was %s", subject, revision, previous, known))
+		e.gaps = append(e.gaps, fmt.Sprintf("%s: revision %s follows %s, but the last event was %s", subject, revision, previous, known))
 	}
 	e.last[subject] = revision
 }
@@ -114,7 +114,7 @@ func (e *eventWatcher) totalCount(subject string) int {
 	return e.count[subject]
 }
 
-// What the product removes is a change like others: its event is a CloudEvent that names its cause, beside NATS' marker.
+// A removal by Muster produces a CloudEvent that names its cause, in addition to NATS's marker.
 func TestEventOfARackThatIsReset(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)

@@ -19,9 +19,9 @@ import (
 	"muster/wire"
 )
 
-// startLargeFleet starts a NATS server and stores the declarations of `stored` hives (hosts), each
-// with 10 uniquely named agents. The first `reporting` hives publish status reports at the rate of
-// real hives, and one in a hundred of those is out of sync. No replica is left running.
+// startLargeFleet starts a NATS server and stores the declarations of `stored` hives, each with 10
+// uniquely named agents. The first `reporting` hives publish reports at the rate of real hives, and
+// one in a hundred of those is out of sync. No replica is left running.
 func startLargeFleet(b *testing.B, stored, reporting int) (url string, nc *nats.Conn) {
 	url = natstest.Start(b).URL()
 	serveProcess(b, url).killAndCheckLog() // only needed to create the buckets
@@ -138,8 +138,8 @@ func BenchmarkBoardHives(b *testing.B) {
 	}
 }
 
-// BenchmarkBoard measures the CPU use of a replica that serves the board (web dashboard) for 10,000
-// reporting hives: for 30 s with one viewer, then for 30 s with none. Run it with -benchtime 1x.
+// BenchmarkBoard measures the CPU use of a replica that serves the board for 10,000 reporting
+// hives: for 30 s with one viewer, then for 30 s with none. Run it with -benchtime 1x.
 func BenchmarkBoard(b *testing.B) {
 	url, _ := startLargeFleet(b, 10_000, 10_000)
 	replica := serveProcess(b, url, "--board", "127.0.0.1:0")

@@ -18,7 +18,7 @@ import (
 	"muster/wire"
 )
 
-// storeHives writes a record for each of so many hives, as fast as it goes.
+// storeHives writes a record for each of the given number of hives, as fast as possible.
 func storeHives(t testing.TB, nc *nats.Conn, bucket string, n int, value func(i int) string) {
 	t.Helper()
 	for i := range n {
@@ -46,7 +46,7 @@ func waitStatusOutput(t *testing.T, args []string, code int, patterns ...string)
 			t.Logf("muster status printed:\n%s", out)
 		}
 	}()
-	natstest.Eventually(t, startLimit, fmt.Sprintf("muster status ends with %d and says %q", code, patterns), func() bool {
+	natstest.Eventually(t, startLimit, fmt.Sprintf("muster status exits with %d and prints %q", code, patterns), func() bool {
 		p := launch(t, args...)
 		ended := p.waitExit(startLimit)
 		out = p.out.String()
@@ -61,7 +61,7 @@ func (p *program) boardURL() string {
 
 func (p *program) waitBoardText(text string) {
 	p.t.Helper()
-	natstest.Eventually(p.t, startLimit, "the board says "+text, func() bool {
+	natstest.Eventually(p.t, startLimit, "the board shows "+text, func() bool {
 		_, page := fetch(p.t, p.boardURL())
 		return strings.Contains(page, text)
 	})
@@ -72,7 +72,7 @@ func TestFleet_OnTwoReplicas(t *testing.T) {
 		s := natstest.Start(t)
 		replicas := []*program{serveProcess(t, s.URL(), "declare"), serveProcess(t, s.URL(), "declare")}
 		nc := natstest.Connect(t, s.URL())
-		storeHives(t, nc, wire.BucketWanted, 100, webIsUp) // so many are scanned
+		storeHives(t, nc, wire.BucketWanted, 100, webIsUp) // enough to trigger a scan
 		storeHives(t, nc, wire.BucketLabels, 100, func(int) string { return `{"labels":{"zone":"a"}}` })
 		storeHives(t, nc, wire.BucketReported, 100, func(int) string { return `{}` })
 		for i := range 20 {
@@ -86,7 +86,7 @@ func TestFleet_OnTwoReplicas(t *testing.T) {
 			}
 		}
 		mustRequest(t, nc, "muster.declare.remove.h000000", `{"confirm":"h000000","force":true}`).mustSucceed(t)
-		storeHives(t, nc, wire.BucketReported, 1, webIsUp) // it reports on
+		storeHives(t, nc, wire.BucketReported, 1, webIsUp) // the removed hive keeps reporting
 		for _, p := range replicas {
 			natstest.Eventually(t, startLimit, "the gauge counts them", func() bool {
 				_, text := p.get("/metrics")
@@ -102,7 +102,7 @@ func TestFleet_OnTwoReplicas(t *testing.T) {
 	})
 }
 
-// Such a user may neither scan nor read labels.
+// A user of the first release may neither scan nor read labels.
 func TestFleet_ListWithAUserOfTheFirstRelease(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		first := spec.NeededOf(builtin.Values(), wire.Inbox(replicaUser))
@@ -122,7 +122,7 @@ func TestFleet_ListWithAUserOfTheFirstRelease(t *testing.T) {
 	})
 }
 
-func TestGlance_AtABrokenFleet(t *testing.T) {
+func TestStatus_OfABrokenFleet(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		replica, nc := serveProcess(t, s.URL(), "--board", "127.0.0.1:0"), natstest.Connect(t, s.URL())
@@ -141,7 +141,7 @@ func TestGlance_AtABrokenFleet(t *testing.T) {
 		replica.waitBoardText("&lt;b&gt;disk full")
 
 		watch := launch(t, append(status, "--watch", "-o", "json")...)
-		sees := func(what string, ok func(p glance.Summary) bool) {
+		waitSummary := func(what string, ok func(p glance.Summary) bool) {
 			t.Helper()
 			natstest.Eventually(t, startLimit, what, func() bool {
 				var p glance.Summary
@@ -149,24 +149,24 @@ func TestGlance_AtABrokenFleet(t *testing.T) {
 				return len(all) > 0 && json.Unmarshal([]byte(all[len(all)-1]), &p) == nil && ok(p)
 			})
 		}
-		sees("--watch has the hives first", func(p glance.Summary) bool { return p.Sections[0].Trouble() == "1000 silent, 1 out of sync" })
+		waitSummary("--watch has the hives first", func(p glance.Summary) bool { return p.Sections[0].Trouble() == "1000 silent, 1 out of sync" })
 		s.Stop()
-		sees("--watch is blind, and keeps what it saw", func(p glance.Summary) bool {
+		waitSummary("--watch is blind, and keeps what it saw", func(p glance.Summary) bool {
 			return p.Blind != nil && p.Grade == glance.Unknown && len(p.Sections[0].Findings) > 0
 		})
 		replica.waitBoardText("Status unknown since")
 		waitStatusOutput(t, status, 5)
 		replica.signal(syscall.SIGKILL)
 		s.Up()
-		sees("--watch sees again, and misses the replica", func(p glance.Summary) bool { return strings.HasSuffix(p.Sections[0].Trouble(), "not served") })
+		waitSummary("--watch sees again, and misses the replica", func(p glance.Summary) bool { return strings.HasSuffix(p.Sections[0].Trouble(), "not served") })
 		watch.signal(syscall.SIGINT)
 		if code := watch.waitExit(startLimit); code != 0 {
-			t.Errorf("--watch ends with %d", code)
+			t.Errorf("--watch exits with %d", code)
 		}
 	})
 }
 
-func TestGlance_AcrossAccounts(t *testing.T) {
+func TestStatus_AcrossAccounts(t *testing.T) {
 	for _, format := range []string{"conf", "jwt"} {
 		t.Run(format, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -184,14 +184,15 @@ func TestGlance_AcrossAccounts(t *testing.T) {
 	}
 }
 
-// TestGlance_Document runs the commands of docs/status.md and compares what they print, but for ages and the build.
-func TestGlance_Document(t *testing.T) {
+// TestStatus_Document runs the commands of docs/status.md and compares their output, except for
+// ages and the build.
+func TestStatus_Document(t *testing.T) {
 	t.Parallel()
 	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir(), "--sleds", "0")
 	url, _ := up.waitReady()
 	varies := regexp.MustCompile(`\d+ s\b|\+\S+|\s`)
 	for _, s := range readDocCommands(t, "../docs/status.md") {
-		natstest.Eventually(t, startLimit, s.command+" prints what the page says", func() bool {
+		natstest.Eventually(t, startLimit, s.command+" prints what the page shows", func() bool {
 			return varies.ReplaceAllString(runDocCommand(t, s.command, url), "") == varies.ReplaceAllString(s.output, "")
 		})
 	}

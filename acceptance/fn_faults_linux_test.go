@@ -42,7 +42,7 @@ func TestFunctions_TransfersAreExactWhileReplicasAndServersDie(t *testing.T) {
 	load.Stop()
 	check := func(context.Context) (bool, error) { return true, load.Check() }
 	retry(t, "the balances are exact", check)
-	c.waitWhole(operator)
+	c.waitReplicated(operator)
 	natstest.Eventually(t, clusterLimit, "status shows a healthy function and no dead letter", func() bool {
 		p := c.run("status", "--context", operator)
 		return p.exitCode == 0 && strings.Contains(p.out.String(), "1 healthy (bank)")

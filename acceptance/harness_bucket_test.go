@@ -23,7 +23,7 @@ type bucket struct {
 	js jetstream.JetStream
 }
 
-// wantedBucket opens muster_wanted, the bucket that holds the desired state of each hive (host).
+// wantedBucket opens muster_wanted, the bucket of declarations.
 func wantedBucket(t testing.TB, nc *nats.Conn) bucket {
 	t.Helper()
 	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(30*time.Second))

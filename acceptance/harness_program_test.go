@@ -114,8 +114,7 @@ func (p *program) startProcess() error {
 	return nil
 }
 
-// serveProcess runs `muster serve`, which is one replica of the control plane, and waits until it
-// is ready.
+// serveProcess runs `muster serve` and waits until it is ready.
 func serveProcess(t testing.TB, url string, args ...string) *program {
 	t.Helper()
 	p := launch(t, append([]string{"serve", "--nats", url, "--http", "127.0.0.1:0"}, args...)...)

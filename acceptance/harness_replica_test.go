@@ -15,8 +15,7 @@ import (
 	"muster/runtime/spec"
 )
 
-// replica serves one Muster function (a NATS service such as declare) inside the test process, on
-// its own connection.
+// replica serves one function inside the test process, on its own connection.
 type replica struct {
 	t       testing.TB
 	name    string // replaces the function's name in subjects: muster.<name>.<op>

@@ -28,7 +28,7 @@ type parsedReply struct {
 	raw     []byte // reply body
 	header  nats.Header
 	failure *wire.ErrorBody  // nil if the request succeeded
-	decl    wire.Declaration // the body as a hive's declaration (desired state), if it is one
+	decl    wire.Declaration // the body as a declaration, if it is one
 }
 
 // mustRequest sends a request with requestWithRetry, and fails the test unless a well-formed reply

@@ -42,8 +42,8 @@ const (
 	webCheckTimeout = 3 * time.Second
 )
 
-// webFleet is a set of hives (`muster hive --run` processes, one per simulated host) that run
-// webapp as agent "web". Each hive has its own loopback address, and all use the same port.
+// webFleet is a set of `muster hive --run` processes that run webapp as agent "web". Each hive has
+// its own loopback address, and all use the same port.
 type webFleet struct {
 	t      *testing.T
 	url    string // NATS URL

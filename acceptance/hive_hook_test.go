@@ -32,7 +32,7 @@ func startHookHive(t *testing.T, script string) *hookHive {
 	h := &hookHive{t: t, nc: natstest.Connect(t, s.URL()), dir: t.TempDir()}
 	h.args = []string{"hive", "--nats", s.URL(), "--name", "h1", "--on-change", "cd " + h.dir + "\n" + script}
 	h.hive = launch(t, h.args...)
-	t.Cleanup(func() { // what it left running
+	t.Cleanup(func() { // kill the hook's background processes
 		for _, pid := range h.lines("pids") {
 			if n, err := strconv.Atoi(pid); err == nil {
 				_ = syscall.Kill(n, syscall.SIGKILL)
@@ -85,15 +85,15 @@ func (h *hookHive) touch(file string) {
 func (h *hookHive) waitHeartbeats(when string) {
 	h.t.Helper()
 	before := len(h.lines("beats"))
-	natstest.Eventually(h.t, startLimit, "the agent goes on "+when, func() bool { return len(h.lines("beats")) > before+20 })
+	natstest.Eventually(h.t, startLimit, "the agent keeps running "+when, func() bool { return len(h.lines("beats")) > before+20 })
 }
 
 // heartbeatAgent starts a background process that keeps printing, and appends to the file "beats"
 // to show that it is alive.
 const heartbeatAgent = `nohup sh -c 'echo $$ >>pids; while :; do echo alive; echo x >>beats; sleep 0.02; done' &`
 
-// An agent that a command leaves running goes on printing whatever becomes of the hive.
-func TestHive_WhatItsCommandLeftRunningOutlivesIt(t *testing.T) {
+// An agent that a hook started in the background keeps running and printing after its hive exits.
+func TestHive_BackgroundProcessOfAHookOutlivesIt(t *testing.T) {
 	t.Parallel()
 	h := startHookHive(t, `test $MUSTER_STATE != up || test -e pids || `+heartbeatAgent)
 	h.set("create", "a", "up")
@@ -102,7 +102,7 @@ func TestHive_WhatItsCommandLeftRunningOutlivesIt(t *testing.T) {
 	h.kill()
 	h.waitHeartbeats("after its hive was killed")
 	h.restart()
-	natstest.Eventually(t, startLimit, "the next hive runs", func() bool { // the killed one's report is in sync, too
+	natstest.Eventually(t, startLimit, "the next hive runs", func() bool { // the killed hive's report is also in sync
 		return strings.Contains(h.hive.err.String(), "applying declaration")
 	})
 	h.waitInSync()
@@ -117,8 +117,8 @@ func TestHive_WhatItsCommandLeftRunningOutlivesIt(t *testing.T) {
 	}
 }
 
-// The same for a sled's agent, which it starts in the simplest way there is.
-func TestSled_WhatItsCommandLeftRunningOutlivesIt(t *testing.T) {
+// The background process of a sled's hook also outlives the sled.
+func TestSled_BackgroundProcessOfAHookOutlivesIt(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	nc := natstest.Connect(t, s.URL())
@@ -139,8 +139,9 @@ func TestSled_WhatItsCommandLeftRunningOutlivesIt(t *testing.T) {
 	}
 }
 
-// A command that was under way when its hive was killed does not have the last word. What an earlier one left running stays.
-func TestHive_EndsWhatAKilledOneLeftUnderWay(t *testing.T) {
+// A restarted hive stops the hook that its killed predecessor was running, so that it cannot finish
+// last. Background processes of earlier hooks keep running.
+func TestHive_StopsAnOrphanedHook(t *testing.T) {
 	t.Parallel()
 	h := startHookHive(t, `echo $MUSTER_STATE$MUSTER_AGENT >>begun
 		if test $MUSTER_AGENT = left; then test -e pids || `+heartbeatAgent+`
@@ -149,7 +150,7 @@ func TestHive_EndsWhatAKilledOneLeftUnderWay(t *testing.T) {
 	h.set("create", "left", "up")
 	h.waitInSync()
 	h.set("create", "a", "up")
-	natstest.Eventually(t, startLimit, "the command is under way", func() bool { return len(h.lines("begun")) == 2 })
+	natstest.Eventually(t, startLimit, "the hook is running", func() bool { return len(h.lines("begun")) == 2 })
 	h.kill()
 	h.set("set", "a", "offline")
 	h.restart()
@@ -157,20 +158,21 @@ func TestHive_EndsWhatAKilledOneLeftUnderWay(t *testing.T) {
 	h.touch("go")
 	h.waitHeartbeats("though its hive was killed") // for long enough that the old command would have ended
 	if runs := h.lines("runs"); fmt.Sprint(runs) != "[offline]" || !h.status().InSync {
-		t.Errorf("declared is offline, the last command was for %v", runs)
+		t.Errorf("the agent is declared offline, but the last hook ran for %v", runs)
 	}
 }
 
-// A wish that comes back while the command for another is under way is fulfilled once that has ended, by a command of its own.
-func TestHive_IsNotInSyncWhileACommandForSomethingElseRuns(t *testing.T) {
+// If the desired state reverts while the hook for another state is running, the hive waits for that
+// hook and then runs the hook again.
+func TestHive_IsOutOfSyncWhileAnOutdatedHookRuns(t *testing.T) {
 	t.Parallel()
 	h := startHookHive(t, `test $MUSTER_STATE != offline || while ! test -e go; do sleep 0.02; done; echo $MUSTER_STATE >>runs`)
 	h.set("create", "a", "up")
 	h.waitInSync()
 	h.set("set", "a", "offline")
-	natstest.Eventually(t, startLimit, "it is being stopped", func() bool { return h.status().Agents["a"].Reported == wire.StateUnknown })
+	natstest.Eventually(t, startLimit, "the agent is being stopped", func() bool { return h.status().Agents["a"].Reported == wire.StateUnknown })
 	h.set("set", "a", "up")
-	natstest.Eventually(t, startLimit, "the hive has seen that", func() bool { s := h.status(); return *s.WantedRevisionSeen == s.Revision })
+	natstest.Eventually(t, startLimit, "the hive has seen the new revision", func() bool { s := h.status(); return *s.WantedRevisionSeen == s.Revision })
 	if s := h.status(); s.InSync || s.Agents["a"].InSync {
 		t.Errorf("in sync while the command that stops it still runs: %+v", s)
 	}
@@ -181,8 +183,8 @@ func TestHive_IsNotInSyncWhileACommandForSomethingElseRuns(t *testing.T) {
 	}
 }
 
-// An agent is destroyed and created again while its hive is away, or busy: the new one does not get the old one's data, nor does
-// the next start of the hive take the new one's away.
+// An agent is destroyed and recreated while its hive is down or busy. The new agent does not get
+// the old one's data, and a later restart of the hive does not delete the new one's data.
 func TestHive_DestroysAFormerAgentFirst(t *testing.T) {
 	t.Parallel()
 	h := startHookHive(t, `echo x >$MUSTER_STATE
@@ -196,16 +198,16 @@ func TestHive_DestroysAFormerAgentFirst(t *testing.T) {
 	h.kill()
 	replace()
 	if s := h.status(); s.InSync || s.Agents["a"].InSync {
-		t.Errorf("the former agent is taken for the new one: %+v", s)
+		t.Errorf("the former agent is mistaken for the new one: %+v", s)
 	}
 	h.restart()
 	h.waitInSync()
 	h.kill()
 	h.restart()
-	natstest.Eventually(t, startLimit, "it sets everything once more", func() bool { return len(h.lines("runs")) == 4 })
+	natstest.Eventually(t, startLimit, "the restarted hive runs the hook again", func() bool { return len(h.lines("runs")) == 4 })
 	h.waitInSync()
 	h.set("set", "a", "paused")
-	natstest.Eventually(t, startLimit, "it is busy", func() bool { // the report alone may be of the command before
+	natstest.Eventually(t, startLimit, "the hook is running", func() bool { // the report alone may be from the previous hook
 		return len(h.lines("paused")) > 0 && h.status().Agents["a"].Reported == wire.StateUnknown
 	})
 	replace()

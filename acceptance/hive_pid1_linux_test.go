@@ -13,8 +13,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// As process 1, which a container makes it, the program buries every process whose parent has ended, and stops and ends as ever.
-func TestProcess1_BuriesTheDead(t *testing.T) {
+// As process 1 in a container, muster reaps orphaned processes, and still stops normally.
+func TestProcess1_ReapsOrphans(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	serveProcess(t, s.URL(), "declare")
@@ -26,7 +26,7 @@ func TestProcess1_BuriesTheDead(t *testing.T) {
 		hive.cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER
 	}
 	if err := hive.startProcess(); errors.Is(err, syscall.EPERM) {
-		t.Skip("this machine lets nobody make a process 1:", err)
+		t.Skip("this machine does not allow a PID namespace:", err)
 	} else if err != nil {
 		t.Fatal(err)
 	}
@@ -35,11 +35,11 @@ func TestProcess1_BuriesTheDead(t *testing.T) {
 	for i := range changes {
 		mustRequest(t, nc, fmt.Sprintf("muster.declare.create.h1.a%d", i), stateBody("up")).mustSucceed(t)
 	}
-	natstest.Eventually(t, startLimit, "what the commands left running has ended", func() bool {
+	natstest.Eventually(t, startLimit, "the hooks' background processes have exited", func() bool {
 		b, err := os.ReadFile(ended)
 		return err == nil && len(b) == len("x\n")*changes
 	})
-	natstest.Eventually(t, startLimit, "all are buried", func() bool { return countZombies(t, hive.cmd.Process.Pid) == 0 })
+	natstest.Eventually(t, startLimit, "all zombies are reaped", func() bool { return countZombies(t, hive.cmd.Process.Pid) == 0 })
 	hive.signal(syscall.SIGTERM)
 	if code := hive.waitExit(startLimit); code != 0 {
 		t.Errorf("exit code %d", code)
@@ -56,7 +56,7 @@ func countZombies(t *testing.T, parent int) (n int) {
 	for _, file := range files {
 		stat, err := os.ReadFile(file)
 		if err != nil {
-			continue // it is gone
+			continue // the process has exited
 		}
 		own, _, _ := strings.Cut(string(stat), " ")
 		f := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))

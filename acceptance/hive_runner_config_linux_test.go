@@ -66,7 +66,7 @@ func TestRunner_DrainsBeforeItStops(t *testing.T) {
 	h.declare("set.h1.a", stateBody("offline"))
 	natstest.Eventually(t, startLimit, "the agent stops", func() bool { return h.pids("a") == nil })
 	if took := time.Since(began); took < 300*time.Millisecond {
-		t.Errorf("it stopped after %v", took)
+		t.Errorf("the agent stopped after %v", took)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 	"muster/wire"
 )
 
-// host is hive h1 with a runner, and the functions.
+// host is hive h1 with a runner, and a replica.
 type host struct {
 	t     testing.TB
 	node  *natstest.Node
@@ -47,7 +47,7 @@ func (h *host) stopHive(signal syscall.Signal) {
 	h.hive.waitExit(startLimit)
 }
 
-// pids lists who sleeps in an agent's folder, "" for any agent's.
+// pids lists the sleep processes in an agent's directory, or in any agent's for "".
 func (h *host) pids(agent string) (pids []int) {
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, p := range all {
@@ -108,7 +108,7 @@ func (h *host) waitInSync(after time.Time, restarts int) wire.AgentStatus {
 
 func (p *program) waitLog(text string) {
 	p.t.Helper()
-	natstest.Eventually(p.t, startLimit, "the log says "+text, func() bool { return strings.Contains(p.err.String(), text) })
+	natstest.Eventually(p.t, startLimit, "the log contains "+text, func() bool { return strings.Contains(p.err.String(), text) })
 }
 
 func sleeper(fields string) string {
@@ -122,7 +122,7 @@ func TestRunner_KillTheAgentTheHiveAndBoth(t *testing.T) {
 	h.waitInSync(began, 0)
 	first := h.waitNewProcess("a", 0)
 	if second := launch(t, append(h.args, "--nats", h.node.URL())...); second.waitExit(startLimit) == 0 || !strings.Contains(second.err.String(), "locked by another hive") {
-		t.Errorf("a second hive on the store says %s", second.err)
+		t.Errorf("a second hive on the store printed %s", second.err)
 	}
 
 	h.killAgents("a")
@@ -132,12 +132,12 @@ func TestRunner_KillTheAgentTheHiveAndBoth(t *testing.T) {
 	began = time.Now()
 	h.startHive(h.node.URL())
 	if after := h.waitInSync(began, 1); h.waitNewProcess("a", 0) != second || !after.Since.Equal(*before.Since) || after.ObservedAt.Before(began) {
-		t.Errorf("under the next hive it is %+v, before %+v", after.Observed, before.Observed)
+		t.Errorf("under the next hive the agent is %+v, was %+v", after.Observed, before.Observed)
 	}
 
 	h.stopHive(syscall.SIGKILL)
 	h.killAgents("a")
-	natstest.Eventually(t, startLimit, "it is dead", func() bool { return h.pids("a") == nil })
+	natstest.Eventually(t, startLimit, "the agent is dead", func() bool { return h.pids("a") == nil })
 	h.startHive(h.node.URL())
 	third := h.waitNewProcess("a", second)
 	h.waitInSync(began, 2)
@@ -145,7 +145,7 @@ func TestRunner_KillTheAgentTheHiveAndBoth(t *testing.T) {
 	h.stopHive(syscall.SIGTERM)
 	data := h.store + "/agents/a/data"
 	if err := os.WriteFile(data, []byte("old"), 0o600); err != nil || h.waitNewProcess("a", 0) != third {
-		t.Fatalf("it does not outlive a stop of its hive: %v", err)
+		t.Fatalf("the agent did not outlive its hive: %v", err)
 	}
 	h.declare("set.h1.a", stateBody("destroyed"))
 	h.declare("create.h1.a", sleeper(""))
@@ -156,7 +156,7 @@ func TestRunner_KillTheAgentTheHiveAndBoth(t *testing.T) {
 	}
 
 	h.declare("set.h1.a", `{"state":"up","config":{"command":["sh","-c","echo no port; exit 3"]}}`)
-	h.waitStatus("its end is shown", func(s wire.HiveStatus) bool { return !s.InSync && s.Agents["a"].Error == "exit status 3: no port" })
+	h.waitStatus("the exit status is shown", func(s wire.HiveStatus) bool { return !s.InSync && s.Agents["a"].Error == "exit status 3: no port" })
 	h.declare("set.h1.a", sleeper("")) // while it is being restarted
 	h.waitInSync(began, 0)
 	h.waitNewProcess("a", 0)
@@ -177,7 +177,7 @@ func TestRunner_RebootWithoutNATS(t *testing.T) {
 	h.waitNewProcess("moved", moved)
 	h.hive.waitLog("age=")
 	h.node.Up()
-	h.waitStatus("it follows the true one", func(s wire.HiveStatus) bool { return s.InSync && !s.FromStore && s.Undeclared == nil })
+	h.waitStatus("the hive follows the server's declaration", func(s wire.HiveStatus) bool { return s.InSync && !s.FromStore && s.Undeclared == nil })
 	if h.waitNewProcess("a", 0) != a || h.pids("moved") != nil {
 		t.Errorf("a is %v and was %d, moved is %v", h.pids("a"), a, h.pids("moved"))
 	}
@@ -198,18 +198,18 @@ func TestRunner_ForgetsOnlyWhatWasRemoved(t *testing.T) {
 
 	h.declare("set.h1.a", sleeper(""))
 	h.declare("remove.h1", `{"confirm":"h1","force":true}`)
-	natstest.Eventually(t, startLimit, "the store forgets", func() bool { return strings.Contains(readLines(t, h.store+"/declaration.json")[0], `"record":""`) })
+	natstest.Eventually(t, startLimit, "the store drops the agent", func() bool { return strings.Contains(readLines(t, h.store+"/declaration.json")[0], `"record":""`) })
 	h.stopHive(syscall.SIGKILL)
 	h.declare("set.h1.b", stateBody("up"))
 	h.startHive(h.node.URL())
-	h.waitStatus("a runs undeclared, and nobody looks at b", func(s wire.HiveStatus) bool {
+	h.waitStatus("a runs undeclared, and b is not checked", func(s wire.HiveStatus) bool {
 		return s.InSync && slices.Equal(s.Undeclared, []string{"a"}) && s.Agents["b"].ObservedAt == nil
 	})
 	h.killAgents("a")
 	h.waitStatus("a is gone", func(s wire.HiveStatus) bool { return s.Undeclared == nil })
 }
 
-func TestRunner_AgentIsABackendWhileItsCheckHolds(t *testing.T) {
+func TestRunner_AgentIsABackendWhileItsCheckPasses(t *testing.T) {
 	t.Parallel()
 	h := startHost(t, "--look-every", "100ms")
 	found := func(want bool) {
@@ -234,7 +234,7 @@ func TestRunner_AgentIsABackendWhileItsCheckHolds(t *testing.T) {
 	h.declare("set.h1.a", stateBody("paused"))
 	h.startHive(h.node.URL())
 	if found(false); h.waitNewProcess("a", 0) != pid {
-		t.Error("it was restarted")
+		t.Error("the agent was restarted")
 	}
 
 	mustRequest(t, h.nc, "muster.resolve.register.web.h1-b", `{"address":"10.0.0.6:80","ttl":"1h"}`).mustSucceed(t)
@@ -245,7 +245,7 @@ func TestRunner_AgentIsABackendWhileItsCheckHolds(t *testing.T) {
 	}
 }
 
-func TestHive_CheckHealsAndTwinsAreSaid(t *testing.T) {
+func TestHive_FailedCheckRerunsTheHookAndDuplicatesAreReported(t *testing.T) {
 	t.Parallel()
 	h := startHookHive(t, `echo $MUSTER_STATE $(cat) >is`)
 	h.kill()
@@ -254,16 +254,16 @@ func TestHive_CheckHealsAndTwinsAreSaid(t *testing.T) {
 	h.set("set", "a", "paused")
 	h.waitInSync()
 	h.touch("is")
-	natstest.Eventually(t, startLimit, "it is brought there again", func() bool {
+	natstest.Eventually(t, startLimit, "the hook is run again", func() bool {
 		s := h.status()
 		return s.InSync && s.Agents["a"].Restarts == 1 && s.Agents["a"].ObservedAt != nil && s.Problem == ""
 	})
 	launch(t, h.args...).waitLog("duplicate hive")
 	h.hive.waitLog("duplicate hive")
-	natstest.Eventually(t, startLimit, "the status says so", func() bool { return strings.Contains(h.status().Problem, "duplicate hive") })
+	natstest.Eventually(t, startLimit, "status reports the duplicate", func() bool { return strings.Contains(h.status().Problem, "duplicate hive") })
 }
 
-// muster up runs configs only when told to, as docs/hives.md shows it, and leaves nothing running.
+// muster up runs configs only with --run, as docs/hives.md shows, and leaves no process behind.
 func TestUp_RunsAgents(t *testing.T) {
 	t.Parallel()
 	store := t.TempDir()
@@ -294,15 +294,15 @@ func TestUp_RunsAgents(t *testing.T) {
 
 	up()
 	natstest.Eventually(t, startLimit, "the demo program runs instead", func() bool { return len(readLines(t, h.store+"/agents/a/pid")) > 0 })
-	h.waitStatus("the command is not taken for running", func(s wire.HiveStatus) bool { return strings.Contains(s.Agents["a"].Error, "--run") })
+	h.waitStatus("the command is not reported as running", func(s wire.HiveStatus) bool { return strings.Contains(s.Agents["a"].Error, "--run") })
 	h.stopHive(syscall.SIGKILL)
-	natstest.Eventually(t, startLimit, "it ends with muster up", func() bool {
+	natstest.Eventually(t, startLimit, "the agent exits with muster up", func() bool {
 		_, err := os.Readlink("/proc/" + readLines(t, h.store+"/agents/a/pid")[0] + "/cwd")
 		return err != nil
 	})
 }
 
-// BenchmarkRunner_Replace is the time from a kill until the status has the new process in sync.
+// BenchmarkRunner_Replace measures the time from a kill until status shows the new process in sync.
 func BenchmarkRunner_Replace(b *testing.B) {
 	h := startHost(b)
 	for i := 0; b.Loop(); i++ {
@@ -315,8 +315,8 @@ func BenchmarkRunner_Replace(b *testing.B) {
 	}
 }
 
-// BenchmarkRunner_Look is the share of a core that a hive of 500 agents takes.
-func BenchmarkRunner_Look(b *testing.B) {
+// BenchmarkRunner_Check measures the share of a core that a hive with 500 agents uses.
+func BenchmarkRunner_Check(b *testing.B) {
 	web := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer web.Close()
 	h := startHost(b)

@@ -14,16 +14,17 @@ import (
 	"muster/wire"
 )
 
-// Of 5,000 agents 200 have a process: configs for all would not fit a declaration.
+// Only 200 of the 5,000 agents have a process, because configs for all would not fit in a
+// declaration.
 func TestRunner_FiveThousandAgents(t *testing.T) {
 	h := startHost(t)
 	agents := []string{`"a":` + sleeper("")}
 	for i := range 4999 {
-		wish := stateBody("up")
+		desired := stateBody("up")
 		if i < 199 {
-			wish = sleeper("")
+			desired = sleeper("")
 		}
-		agents = append(agents, fmt.Sprintf(`"n%d":%s`, i, wish))
+		agents = append(agents, fmt.Sprintf(`"n%d":%s`, i, desired))
 	}
 	h.declare("apply.h1", `{"agents":{`+strings.Join(agents, ",")+`}}`)
 	h.waitInSync(time.Time{}, 0)
@@ -45,7 +46,7 @@ func TestRunner_CheckThatHangs(t *testing.T) {
 	if err := os.WriteFile(hang, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	h.waitStatus("nobody can tell", func(s wire.HiveStatus) bool {
+	h.waitStatus("the check is inconclusive", func(s wire.HiveStatus) bool {
 		return s.Agents["a"].Reported == wire.StateUnknown && strings.Contains(s.Agents["a"].Error, "timed out after 10s")
 	})
 	if err := os.Remove(hang); err != nil {
@@ -72,7 +73,7 @@ func TestRunner_StopEndsUnderTheNextHive(t *testing.T) {
 	h.waitNewProcess("a", pid)
 }
 
-func TestRunner_TwinIsForgotten(t *testing.T) {
+func TestRunner_DuplicateHiveWarningExpires(t *testing.T) {
 	t.Parallel()
 	h := startHost(t)
 	h.declare("set.h1.a", stateBody("up"))
@@ -80,6 +81,6 @@ func TestRunner_TwinIsForgotten(t *testing.T) {
 	twin.waitLog("duplicate hive")
 	h.hive.waitLog("duplicate hive")
 	twin.signal(syscall.SIGKILL)
-	natstest.Eventually(t, 2*startLimit, "it is alone", func() bool { return strings.Contains(h.hive.err.String(), "has stopped reporting") })
+	natstest.Eventually(t, 2*startLimit, "the duplicate is no longer reported", func() bool { return strings.Contains(h.hive.err.String(), "has stopped reporting") })
 	h.waitInSync(time.Now(), 0)
 }

@@ -49,13 +49,13 @@ func (u *tutorial) run(step docCommand) {
 	for line := range strings.Lines(u.ports.Replace(step.output)) {
 		var found bool
 		if _, rest, found = strings.Cut(rest, normalizeOutput(terminalBar.ReplaceAllString(line, "$1="))); !found {
-			u.t.Fatalf("$ %s\nprints\n%s\nthe page says\n%s", step.command, p.out, step.output)
+			u.t.Fatalf("$ %s\nprints\n%s\nthe page shows\n%s", step.command, p.out, step.output)
 		}
 	}
 }
 
-// TestRecipes_AppsTutorial is the whole job of shipping an app, on `muster server` with enrolled hives.
-// HAProxy is under load from the first version until the app is pruned, and no request may fail.
+// TestRecipes_AppsTutorial runs the tutorial on `muster server` with enrolled hives. HAProxy is
+// under load from the first version until the app is pruned, and no request may fail.
 func TestRecipes_AppsTutorial(t *testing.T) {
 	t.Parallel()
 	c, dns, port := newServerCluster(t, 1, nodePorts(t)), freeDNSAddress(t), natstest.Ports(t, 2)

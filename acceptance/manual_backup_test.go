@@ -12,12 +12,12 @@ import (
 	"muster/runtime/natstest"
 )
 
-// TestOperations_BackupAndRestore runs the manual's commands as they stand there: a backup, one bucket put back while
-// everything runs, and all of it on a new server.
+// TestOperations_BackupAndRestore runs the manual's commands verbatim: a backup, a restore of one
+// bucket while everything runs, and a full restore on a new server.
 func TestOperations_BackupAndRestore(t *testing.T) {
 	t.Parallel()
 	all := readDocCommands(t, "../docs/backup.md")
-	if len(all) != 8 { // the last four are of TestReadyz_NamesWhatMendsSettings
+	if len(all) != 8 { // TestReadyz_NamesTheRepairCommand runs the last four
 		t.Fatalf("%d commands in the manual", len(all))
 	}
 	dir := t.TempDir()

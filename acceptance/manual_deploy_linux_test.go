@@ -63,7 +63,7 @@ func TestDeployPage(t *testing.T) {
 			token, out = strings.TrimSpace(out), "mu1_…\n"
 		}
 		if step.output != "" && out != hosts.Replace(step.output) {
-			t.Errorf("$ %s\nprints\n%s\nthe page says\n%s", step.command, out, step.output)
+			t.Errorf("$ %s\nprints\n%s\nthe page shows\n%s", step.command, out, step.output)
 		}
 		for prefix, want := range wants {
 			if strings.HasPrefix(command, prefix) && strings.Contains(out, want) {

@@ -16,7 +16,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-// site is a folder in which a document's commands are run as they stand, but for the ports.
+// site is a directory in which a document's commands run verbatim, except for the ports.
 type site struct {
 	t     *testing.T
 	dir   string
@@ -44,7 +44,8 @@ func newSite(t *testing.T) *site {
 		"deploy/nats/cluster.conf": s.ports.Replace(string(conf)),
 		"nats-server":              fmt.Sprintf("#!/bin/sh\n%s=1 exec %s \"$@\"\n", natsServerEnv, self),
 	} {
-		// A process that another test forks meanwhile would hold the file open for writing, and it could not be run.
+		// A process that another test forks meanwhile would hold the file open for writing, which
+		// prevents executing it.
 		syscall.ForkLock.RLock()
 		err := os.WriteFile(s.path(name), []byte(text), 0o700) //nolint:gosec // a program
 		syscall.ForkLock.RUnlock()
@@ -71,7 +72,7 @@ func newSite(t *testing.T) *site {
 
 func (s *site) path(name string) string { return filepath.Join(s.dir, name) }
 
-// servers are the processes that the document's commands left running.
+// servers returns the processes that the document's commands left running.
 func (s *site) servers() (pids []int) {
 	files, _ := filepath.Glob(s.path("cluster/*.pid"))
 	for _, file := range files {
@@ -83,8 +84,8 @@ func (s *site) servers() (pids []int) {
 	return pids
 }
 
-// run runs one command to its end and returns what it prints. Servers that have just met may not know yet who answers at
-// another; who is told so has had nothing done, and asks again.
+// run runs one command to completion and returns its output. Subscriptions may not have propagated
+// in a new cluster yet. A request that fails for that reason had no effect, and is retried.
 func (s *site) run(command string) string {
 	s.t.Helper()
 	for began := time.Now(); ; <-time.After(50 * time.Millisecond) {
@@ -100,7 +101,7 @@ func (s *site) run(command string) string {
 
 func (s *site) once(command string) (text, problem string, failed error) {
 	s.t.Helper()
-	out, err := os.CreateTemp(s.dir, "out-") // not a pipe: what goes on in the background holds it open
+	out, err := os.CreateTemp(s.dir, "out-") // not a pipe, which background processes would hold open
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -117,18 +118,18 @@ func (s *site) once(command string) (text, problem string, failed error) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	said, err := os.ReadFile(errs.Name())
+	stderr, err := os.ReadFile(errs.Name())
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return string(printed), string(said), failed
+	return string(printed), string(stderr), failed
 }
 
 func (s *site) env() []string {
 	return append(os.Environ(), "PATH="+s.dir+":"+os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0")
 }
 
-// launch starts one of our own programs that runs until it is stopped.
+// launch starts a long-running muster command.
 func (s *site) launch(command string) *program {
 	s.t.Helper()
 	p := newProgram(s.t, strings.Fields(command)[1:]...)
@@ -167,7 +168,7 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 					continue
 				}
 				if got := s.run(command); step.output != "" && normalizeOutput(got) != normalizeOutput(step.output) {
-					t.Fatalf("$ %s\nprints\n%s\nthe README says\n%s", step.command, got, step.output)
+					t.Fatalf("$ %s\nprints\n%s\nthe README shows\n%s", step.command, got, step.output)
 				}
 			}
 			synced := func() bool {
@@ -175,7 +176,7 @@ func TestDeployReadme_ThreeServers(t *testing.T) {
 				out, err := cmd.Output()
 				return err == nil && strings.Contains(string(out), `"in_sync":true`) && strings.Contains(string(out), `"stale":false`)
 			}
-			natstest.Eventually(t, startLimit, "the hive does what is declared", synced)
+			natstest.Eventually(t, startLimit, "the hive applies its declaration", synced)
 			status := func(role string) []string {
 				return []string{"status", "--context", s.path("cluster/" + role + "." + role + ".json")}
 			}

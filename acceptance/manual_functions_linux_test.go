@@ -79,7 +79,7 @@ func TestFunctionsPage(t *testing.T) {
 			if normalize(got) == normalize(paths.Replace(step.output)) {
 				break
 			} else if !strings.Contains(command, " view ") || time.Now().After(deadline) {
-				t.Fatalf("$ %s\nprints\n%s\nthe page says\n%s", step.command, got, step.output)
+				t.Fatalf("$ %s\nprints\n%s\nthe page shows\n%s", step.command, got, step.output)
 			}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-// It needs python3 and dig.
+// This test needs python3 and dig.
 func TestServicesDocument_PythonAndDig(t *testing.T) {
 	t.Parallel()
 	url := natstest.StartOne(t).URL() // the example knows one address
@@ -24,7 +24,7 @@ func TestServicesDocument_PythonAndDig(t *testing.T) {
 	}
 }
 
-// It needs git. The git host is a folder with what is committed here.
+// This test needs git. The git host is a directory with this repository's commits.
 func TestServicesDocument_ImportFromGit(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -13,7 +13,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// servicesBlock is the block of docs/services.md that has a text in it, with replacements: old and new in turn.
+// servicesBlock returns the block of docs/services.md that contains a text, after applying
+// replacements, which alternate old and new strings.
 func servicesBlock(t *testing.T, text string, replacements ...string) string {
 	t.Helper()
 	page, err := os.ReadFile("../docs/services.md")
@@ -23,7 +24,7 @@ func servicesBlock(t *testing.T, text string, replacements ...string) string {
 	for _, m := range regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		if block := m[1]; strings.Contains(block, text) {
 			for i := 0; i < len(replacements); i += 2 {
-				if !strings.Contains(block, replacements[i]) { // it would go elsewhere than to the test's servers
+				if !strings.Contains(block, replacements[i]) { // otherwise the example would not use the test's servers
 					t.Fatalf("%q is not in\n%s", replacements[i], block)
 				}
 			}
@@ -52,7 +53,7 @@ func startBackendProgram(t *testing.T, url string, args ...string) (stop func())
 	}
 }
 
-// What needs more than Go and a shell is in manual_services_long_test.go.
+// Examples that need more than Go and a shell are tested in manual_services_long_test.go.
 func TestServicesDocument(t *testing.T) {
 	t.Parallel()
 	url := natstest.Start(t).URL()
@@ -63,11 +64,11 @@ func TestServicesDocument(t *testing.T) {
 	startBackendProgram(t, url, "sh", "-c", servicesBlock(t, "trap", "nats req", musterBinary()+" call"))()
 }
 
-// A program that imports client gets no server, no metrics, no DNS library and no tracing with it.
+// Package client imports no server, metrics, DNS or tracing library.
 func TestClient_ImportsLittle(t *testing.T) {
 	t.Parallel()
 	out, err := exec.Command("go", "list", "-deps", "muster/client").Output()
 	if heavy := regexp.MustCompile(`nats-server|prometheus|miekg|opentelemetry|protobuf|muster/functions`).Find(out); err != nil || heavy != nil {
-		t.Errorf("it imports %s: %v", heavy, err)
+		t.Errorf("client imports %s: %v", heavy, err)
 	}
 }

@@ -31,17 +31,17 @@ func TestTriggersDocument(t *testing.T) {
 			continue
 		}
 		var got string
-		natstest.Eventually(t, startLimit, s.command+" prints something", func() bool { // replayed triggers die a moment later
+		natstest.Eventually(t, startLimit, s.command+" prints something", func() bool { // replayed triggers are dead-lettered a moment later
 			got = runDocCommand(t, s.command, url)
 			return got != ""
 		})
 		if steadily(got) != steadily(s.output) {
-			t.Fatalf("$ %s\nprints\n%s\nthe document says\n%s", s.command, got, s.output)
+			t.Fatalf("$ %s\nprints\n%s\nthe document shows\n%s", s.command, got, s.output)
 		}
 	}
 }
 
-// natsPublish understands `nats pub [-H NAME:VALUE]… SUBJECT 'BODY'`; nil for another command.
+// natsPublish parses `nats pub [-H NAME:VALUE]… SUBJECT 'BODY'`. It returns nil for other commands.
 func natsPublish(command string) *nats.Msg {
 	rest, ok := strings.CutPrefix(command, "nats pub ")
 	if !ok {

@@ -54,8 +54,8 @@ func startAuthServersWithRoots(t *testing.T, format string, servers int) *authSe
 	return s
 }
 
-// makeRoot makes a user of an account who has no permissions, and so all: in a configuration that was made, or by the
-// account's own key.
+// makeRoot adds an unrestricted user to an account, either in the generated configuration or by
+// signing it with the account's key.
 func (s *authServer) makeRoot(format, account string) {
 	s.t.Helper()
 	key, err := nkeys.CreateUser()
@@ -111,13 +111,13 @@ func (s *authServer) write(name, text string) {
 	}
 }
 
-// root is a client that may do everything in an account.
+// root connects to an account as its unrestricted user.
 func (s *authServer) root(account string) *nats.Conn {
 	s.t.Helper()
 	return s.connect("root." + account)
 }
 
-// servers are the addresses of each.
+// servers returns the address of each server.
 func (s *authServer) servers() []string {
 	if s.cluster != nil {
 		return s.cluster.URLs()
@@ -141,7 +141,7 @@ var consumerSubjects = regexp.MustCompile(`^\$JS\.(ACK|API\.CONSUMER\.MSG\.NEXT)
 // Every user outside the functions' account sends each request that it may send, with a reply subject
 // that is a key, a stream or another request. The replies must arrive only in the outside account,
 // which has no streams.
-func TestPerms_AnswersStayOutside(t *testing.T) {
+func TestPerms_RepliesStayOutside(t *testing.T) {
 	forEachFormat(t, func(t *testing.T, format string) { checkRepliesStayOutside(t, format, 1) })
 }
 
@@ -163,7 +163,7 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 			forCustom := strings.HasPrefix(subject, "muster.*.") // the tests of package fn cover these
 			if forCustom || strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || consumerSubjects.MatchString(subject) ||
 				wire.IsDiscovery(subject) && strings.HasSuffix(subject, ".*") {
-				continue // nobody is there
+				continue // this subject has no responder
 			}
 			if subject == wire.ReplicaHealth("*") {
 				subject = report
@@ -214,7 +214,7 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 		t.Fatalf("discovery replies arrived inside: %v", all)
 	}
 	if keys := subjectsOf(t, inside, "MUSTER_DEAD"); !slices.Contains(keys, "muster.dead.declare.set.h1.a") {
-		t.Errorf("an answer was taken for a request: of dead triggers are left %v", keys)
+		t.Errorf("a reply was executed as a request: the remaining dead letters are %v", keys)
 	}
 	for _, stream := range []string{
 		"KV_muster_wanted", "KV_muster_reported", "KV_muster_racks", "KV_muster_networks", "KV_muster_sleds", "KV_muster_services",
@@ -247,7 +247,7 @@ func (s *authServer) requestFromSled(t *testing.T) {
 	}
 	for _, url := range s.servers() {
 		function := s.connectTo(url, "function.all", nats.IgnoreDiscoveredServers())
-		natstest.Eventually(t, startLimit, "a function asks a sled, from "+url, func() bool { // once the servers know of it
+		natstest.Eventually(t, startLimit, "a function asks a sled, from "+url, func() bool { // once the subscription has propagated
 			m, err := function.Request("muster.sled.P.two.identity", nil, time.Second)
 			return err == nil && string(m.Data) == "two"
 		})
@@ -281,13 +281,13 @@ func (s *authServer) countMisdirected(account string) *subjectCounter {
 	}
 	for i, url := range s.servers() {
 		conn, probe := s.connectTo(url, "root."+account, nats.IgnoreDiscoveredServers()), "probe."+strconv.Itoa(i)
-		natstest.Eventually(s.t, startLimit, "a server knows who listens", func() bool {
+		natstest.Eventually(s.t, startLimit, "a server has the subscriptions", func() bool {
 			if err := conn.Publish(probe, nil); err != nil {
 				s.t.Fatal(err)
 			}
 			select {
-			case heard := <-probed:
-				return heard == probe
+			case received := <-probed:
+				return received == probe
 			case <-time.After(100 * time.Millisecond):
 				return false
 			}
@@ -321,12 +321,13 @@ func subjectsOf(t *testing.T, nc *nats.Conn, stream string) (all []string) {
 	return all
 }
 
-// TestPerms_NoPermissionBySelf: what a hostile sled or hive may do, it cannot make more of by asking itself, or by headers.
-func TestPerms_NoPermissionBySelf(t *testing.T) {
+// A hostile sled or hive cannot extend its permissions by sending requests to itself, or with
+// headers.
+func TestPerms_NoPrivilegeEscalation(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s, root := startPermsFixture(t)
 		sled, hive := s.connectRestricted(t, "sled.P.one"), s.connect("hive.h1")
-		// Who may answer anywhere it is asked to may publish anywhere.
+		// A user that may reply to any subject could publish to any subject.
 		asked, err := sled.QueueSubscribeSync("muster.sled.P.one.identity", "sled")
 		if err != nil {
 			t.Fatal(err)
@@ -336,11 +337,11 @@ func TestPerms_NoPermissionBySelf(t *testing.T) {
 				t.Fatal(err)
 			}
 			if m, err := asked.NextMsg(startLimit); err != nil || m.Reply != key {
-				t.Fatalf("a sled that asks itself: %v", err)
+				t.Fatalf("a sled's request to itself: %v", err)
 			}
 			sled.checkDenied([]string{key}, nil)
 		}
-		// A message may say that all before it are to go, of all keys.
+		// A rollup header would delete the earlier messages of all keys.
 		for _, key := range []string{"$KV.muster_reported.h2", "$KV.muster_sleds.P.two"} {
 			if _, err := root.Request(key, []byte("{}"), startLimit); err != nil {
 				t.Fatal(err)
@@ -353,10 +354,10 @@ func TestPerms_NoPermissionBySelf(t *testing.T) {
 			}
 		}
 		if keys := subjectsOf(t, root, "KV_muster_reported"); !slices.Contains(keys, "$KV.muster_reported.h2") {
-			t.Errorf("a hive left of all reports %v", keys)
+			t.Errorf("after a hive's rollup, the reports are %v", keys)
 		}
 		if keys := subjectsOf(t, root, "KV_muster_sleds"); !slices.Contains(keys, "$KV.muster_sleds.P.two") {
-			t.Errorf("a sled left of all announcements %v", keys)
+			t.Errorf("after a sled's rollup, the announcements are %v", keys)
 		}
 	})
 }

@@ -16,9 +16,9 @@ import (
 	"muster/wire"
 )
 
-// TestWho_IsNotWhatCallersClaim: on servers with users that muster perms made, a revision says whose request it was. What the caller
-// writes into the header, or as its name, does not count.
-func TestWho_IsNotWhatCallersClaim(t *testing.T) {
+// With users from muster perms, a revision records the authenticated user. A caller cannot forge
+// that with a header or a connection name.
+func TestCallerIdentity_CannotBeForged(t *testing.T) {
 	forEachFormat(t, func(t *testing.T, format string) {
 		s := startAuthServer(t, format, "", "function:all", "operator:alice", "operator:bob", "trigger:ci", "admin")
 		launch(t, s.argsAs("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
@@ -45,7 +45,7 @@ func TestWho_IsNotWhatCallersClaim(t *testing.T) {
 				wire.HeaderRequestInfo, `{"user":"`+bob+`","acc":"MUSTER"}`, "nats-request-info", `{"user":"`+bob+`"}`)
 			who, all := by("h1")
 			if who != s.key(t, user) {
-				t.Errorf("a request of %s is said to be by %q, its key is %s", user, who, s.key(t, user))
+				t.Errorf("a request of %s is attributed to %q, but its key is %s", user, who, s.key(t, user))
 			}
 			if strings.Contains(all, "127.0.0.1") || strings.Contains(all, "eyJ") {
 				t.Errorf("an address or a token is kept: %s", all)
@@ -54,7 +54,7 @@ func TestWho_IsNotWhatCallersClaim(t *testing.T) {
 		var past wire.History
 		mustRequest(t, alice, "muster.declare.history.h1", "").mustDecode(t, &past)
 		if len(past.Changes) != 2 || past.Changes[0].By != bob || past.Changes[1].By != s.key(t, "operator.alice") || !past.Complete {
-			t.Errorf("history tells %+v", past)
+			t.Errorf("history shows %+v", past)
 		}
 		if err := s.connect("trigger.ci").Publish("muster.trigger.declare.set.h2.web",
 			[]byte(`{"specversion":"1.0","id":"7","source":"/ci","type":"deploy","data":{"state":"up"}}`)); err != nil {
@@ -69,7 +69,7 @@ func TestWho_IsNotWhatCallersClaim(t *testing.T) {
 	})
 }
 
-// key is the public key of a user, as the server knows it.
+// key returns a user's public key.
 func (s *authServer) key(t *testing.T, user string) string {
 	t.Helper()
 	for _, ending := range []string{".nk", ".creds"} {

@@ -14,14 +14,14 @@ import (
 	"muster/runtime/natstest"
 )
 
-// A whole fleet connects at once to a server that has just started, with users of an operator. Each reaches the functions, and what was
-// stored before the restart is there.
+// A whole fleet connects at once to a server that has just started in operator mode. Every client
+// reaches the functions, and the data from before the restart is intact.
 func TestPerms_ManyConnectAtOnceToANewServer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := startAuthServer(t, "jwt", "", "function:declare", "operator")
 		for round := range 3 {
 			if n := s.Server().NumLoadedAccounts(); n != 4 { // the global one, the system's, and our two
-				t.Errorf("%d accounts are loaded before anybody connects", n)
+				t.Errorf("%d accounts are loaded before the first connection", n)
 			}
 			p := launch(t, s.argsAs("function.declare", "serve", "declare", "--http", "127.0.0.1:0")...)
 			p.waitReady()

@@ -106,8 +106,8 @@ var privateSubscriptions = []string{
 	"muster.hive.h2.logs.*", "muster.secret.set.>", "_INBOX.function.hive.>",
 }
 
-// TestPerms_EachIsKeptToItsOwn: every role tries what is not its own.
-func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
+// Every role attempts the operations of the other roles, and is denied.
+func TestPerms_RolesAreIsolated(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s, root := startPermsFixture(t)
 		var requests, changes, triggers []string
@@ -138,9 +138,9 @@ func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
 		}, []string{">", "_INBOX.>", "_INBOX.operator.operator.>", "muster.sled.P.one.prepare sled", "muster.declare.set.>"})
 
 		if d := mustRequest(t, root, "muster.declare.view.h1", "").mustSucceed(t); d.Revision != 1 {
-			t.Errorf("after all that h1 is at revision %d", d.Revision)
+			t.Errorf("h1 is at revision %d after the denied requests", d.Revision)
 		}
-		// The subject of a consumer's making says which key it is for, and the body cannot say otherwise.
+		// The subject that creates a consumer names its key, and the body cannot override that.
 		for _, body := range []string{
 			`"filter_subject":"$KV.muster_wanted.h2"`, `"filter_subjects":["$KV.muster_wanted.h2"]`, `"filter_subject":"$KV.muster_wanted.>"`,
 			`"filter_subject":""`, `"filter_subjects":["$KV.muster_wanted.h1","$KV.muster_wanted.h2"]`,
@@ -154,9 +154,10 @@ func TestPerms_EachIsKeptToItsOwn(t *testing.T) {
 	})
 }
 
-// TestPerms_NobodySendsForAnother: an answer goes where the caller says, under the permissions of who answers, and a consumer
-// delivers where its maker says. Functions therefore answer only into inboxes, and take no message from a consumer for a request.
-func TestPerms_NobodySendsForAnother(t *testing.T) {
+// A caller chooses the subject of a reply, which is sent with the responder's permissions, and the
+// creator of a consumer chooses where it delivers. Functions therefore reply only to inboxes, and
+// never treat a consumer's delivery as a request.
+func TestPerms_ConsumersCannotForgeRequests(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s, root := startPermsFixture(t)
 		operator, hive := s.connect("operator.operator"), s.connect("hive.h1")
@@ -182,7 +183,7 @@ func TestPerms_NobodySendsForAnother(t *testing.T) {
 		if err := errors.Join(operator.Flush(), hive.Flush(), root.Flush()); err != nil {
 			t.Fatal(err)
 		}
-		create("c3", "_INBOX.seen") // made last: when it has delivered, so have the others
+		create("c3", "_INBOX.seen") // created last: once it has delivered, so have the others
 		if _, err := witness.NextMsg(startLimit); err != nil {
 			t.Fatal(err)
 		}
@@ -191,7 +192,7 @@ func TestPerms_NobodySendsForAnother(t *testing.T) {
 		if m, err := root.Request("$JS.API.STREAM.MSG.GET.KV_muster_reported", []byte(`{"last_by_subj":"$KV.>"}`), startLimit); err != nil || !strings.Contains(string(m.Data), "10037") {
 			t.Errorf("a stream stored what a consumer delivered: %v, %s", err, m.Data)
 		}
-		if d := mustRequest(t, root, "muster.declare.view.h3", "").mustSucceed(t); d.Revision != 3 { // the operator may declare h3, and the rest did not come
+		if d := mustRequest(t, root, "muster.declare.view.h3", "").mustSucceed(t); d.Revision != 3 { // only the operator's permitted changes were applied
 			t.Errorf("h3 is %+v", d)
 		}
 		if d := mustRequest(t, root, "muster.declare.view.h2", "").mustSucceed(t); d.Revision != 2 || d.Agents["a"].State != wire.Paused {

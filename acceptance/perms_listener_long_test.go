@@ -26,12 +26,13 @@ func declareTen(t *testing.T, operator *nats.Conn) {
 	}
 }
 
-// A server with the accounts of the first release takes today's exports and mappings by a reload.
+// A server with the accounts of the first release gets the current exports and mappings by a
+// reload.
 func TestListener_AfterAReload(t *testing.T) {
 	first := buildReleased(t, firstRelease)
 	for _, release := range []string{"2.12.1", "2.15.3"} {
 		var file []byte
-		for range 2 { // the second time it lies in Go's cache
+		for range 2 { // the second build comes from Go's cache
 			var err error
 			if file, err = exec.Command("go", "run", "-exec", "echo", "github.com/nats-io/nats-server/v2@v"+release).Output(); err != nil {
 				t.Fatal(err)

@@ -44,13 +44,14 @@ func without(all []string, gone ...string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return slices.Contains(gone, s) })
 }
 
-// ready tells whether all checks are fine of what looks at its buckets and streams but serves nothing.
+// ready reports whether all checks pass, except those of triggers, for a function that is not being
+// served.
 func ready(checks []runtime.Check) bool {
 	return !slices.ContainsFunc(checks, func(c runtime.Check) bool { return !c.OK && !strings.HasPrefix(c.Name, "triggers ") })
 }
 
-// TestPerms_OneLess removes each permission of a function in turn, and expects readiness to name it.
-func TestPerms_OneLess(t *testing.T) {
+// TestPerms_ReadinessNamesEachMissingPermission removes each permission of a function in turn, and expects readiness to name it.
+func TestPerms_ReadinessNamesEachMissingPermission(t *testing.T) {
 	for _, fn := range builtin.Values() {
 		fn.Ready = nil // only a function that serves can pass its own check
 		t.Run(fn.Name, func(t *testing.T) {
@@ -82,8 +83,8 @@ func removeEachPermission(t *testing.T, fn runtime.Function) {
 	remove("reply to requests", p, false)
 
 	s, fns := serverWithUsers(t, conf), []runtime.Function{fn}
-	whole := busAs(t, s.URL(), "whole", user)
-	natstest.Eventually(t, startLimit, "ready with all permissions", func() bool { return ready(whole.Checks(t.Context(), fns)) })
+	permitted := busAs(t, s.URL(), "whole", user)
+	natstest.Eventually(t, startLimit, "ready with all permissions", func() bool { return ready(permitted.Checks(t.Context(), fns)) })
 	for i, what := range removed {
 		bus := busAs(t, s.URL(), fmt.Sprint("less", i), user)
 		want, holds := readinessWithout(fn, what)
@@ -111,11 +112,11 @@ func readinessWithout(fn runtime.Function, what string) (want string, holds func
 			return (fn.Added || ready) && strings.Contains(report, strings.TrimSuffix(subject, ">"))
 		}
 	}
-	named := strings.TrimSuffix(strings.TrimPrefix(what, "subscribe to _INBOX."), ">") // as the server's refusal names it
+	named := strings.TrimSuffix(strings.TrimPrefix(what, "subscribe to _INBOX."), ">") // as the server's error names it
 	return "named, and not ready", func(ready bool, report string) bool { return !ready && strings.Contains(report, named) }
 }
 
-// TestPerms_HiveOfAnOlderRelease: a hive's user that may not read its own report, as muster perms once made them, keeps the hive ready.
+// A hive stays ready if its user may not read its own report, as with users from older releases.
 func TestPerms_HiveOfAnOlderRelease(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		full := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
@@ -129,17 +130,17 @@ func TestPerms_HiveOfAnOlderRelease(t *testing.T) {
 		write := wire.KeySubject(wire.BucketReported, "h1")
 		s := serverWithUsers(t, userConfig("older", permissions{publish: older, subscribe: p.subscribe}, false)+
 			userConfig("mute", permissions{publish: without(older, write), subscribe: p.subscribe}, false))
-		said := func(user string) string {
+		reported := func(user string) string {
 			checks := busAs(t, s.URL(), user, "hive.h1").Checks(t.Context(), []runtime.Function{hive.Function("h1")})
 			if ready(checks) {
 				return "ready"
 			}
 			return fmt.Sprint(checks)
 		}
-		if got := said("older"); got != "ready" {
+		if got := reported("older"); got != "ready" {
 			t.Errorf("without the permission to read its report: %s", got)
 		}
-		if got := said("mute"); !strings.Contains(got, write) {
+		if got := reported("mute"); !strings.Contains(got, write) {
 			t.Errorf("without the permission to report: %s", got)
 		}
 	})
@@ -154,7 +155,7 @@ func serverWithUsers(t *testing.T, users string) *natstest.Node {
 	return natstest.StartConfig(t, file)
 }
 
-// busAs is a bus as a user with the private inboxes of another one.
+// busAs connects as a user, with the inbox prefix of another user.
 func busAs(t *testing.T, url, user, inbox string) *runtime.Bus {
 	t.Helper()
 	bus, err := runtime.Connect(runtime.Options{
@@ -171,8 +172,8 @@ func busAs(t *testing.T, url, user, inbox string) *runtime.Bus {
 	return bus
 }
 
-// TestPerms_RefusedWhereUsed: when readiness cannot tell, a request that needs what is not permitted says so.
-func TestPerms_RefusedWhereUsed(t *testing.T) {
+// If readiness cannot detect a missing permission, the request that needs it reports it.
+func TestPerms_RequestNamesAMissingPermission(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		full := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
 		full.generateUsers("conf", "function:declare")
@@ -189,7 +190,7 @@ func TestPerms_RefusedWhereUsed(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			natstest.Eventually(t, startLimit, "the bucket is there", func() bool {
+			natstest.Eventually(t, startLimit, "the bucket exists", func() bool {
 				e := mustRequest(t, nc, subject, stateBody("up"))
 				if strings.Contains(subject, "view") {
 					e = mustRequest(t, nc, subject, "")
@@ -203,8 +204,9 @@ func TestPerms_RefusedWhereUsed(t *testing.T) {
 	})
 }
 
-// TestPerms_MayNotMake: a function that may not make its buckets says so, and is ready when somebody else has made them.
-func TestPerms_MayNotMake(t *testing.T) {
+// A function that may not create its buckets reports that, and becomes ready once another user has
+// created them.
+func TestPerms_WithoutPermissionToCreateBuckets(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		full := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
 		full.generateUsers("conf", "function:declare")
@@ -217,8 +219,8 @@ func TestPerms_MayNotMake(t *testing.T) {
 		fns := []runtime.Function{declare.New(declare.Deps{})}
 		bus := busAs(t, s.URL(), "uses", "function.declare")
 		natstest.Eventually(t, startLimit, "what is missing is named", func() bool {
-			said := fmt.Sprint(bus.Checks(t.Context(), fns))
-			return strings.Contains(said, create+"KV_muster_wanted") && strings.Contains(said, create+"KV_muster_reported")
+			reported := fmt.Sprint(bus.Checks(t.Context(), fns))
+			return strings.Contains(reported, create+"KV_muster_wanted") && strings.Contains(reported, create+"KV_muster_reported")
 		})
 		nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))
 		for _, c := range runtime.Topology(fns, 1) {
@@ -230,7 +232,7 @@ func TestPerms_MayNotMake(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		natstest.Eventually(t, startLimit, "ready with what another has made", func() bool {
+		natstest.Eventually(t, startLimit, "the replica is ready with the existing buckets", func() bool {
 			return ready(bus.Checks(t.Context(), fns))
 		})
 	})

@@ -15,7 +15,7 @@ import (
 	"muster/wire"
 )
 
-// Backends and listeners do their work on their own permissions, and nobody else's.
+// Backends and listeners work with their own permissions, and are denied everything else.
 func TestPerms_BackendsAndListeners(t *testing.T) {
 	forEachFormat(t, func(t *testing.T, format string) {
 		s := startAuthServersWithRoots(t, format, 1)
@@ -86,7 +86,8 @@ func pullTen(t *testing.T, listener *nats.Conn) {
 	}
 }
 
-// pullsStayOutside has events delivered where no answer must be taken. They come by another export than other answers do.
+// pullsStayOutside pulls events to forbidden reply subjects. Deliveries use a different export than
+// replies, so they need their own test.
 func (s *authServer) pullsStayOutside(t *testing.T, listener *nats.Conn) {
 	t.Helper()
 	inside, outside := s.root("MUSTER"), s.root("MUSTER_OUTSIDE")

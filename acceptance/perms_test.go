@@ -24,7 +24,7 @@ import (
 	"muster/wire"
 )
 
-// trace keeps what clients publish and subscribe to, by the number of their connection.
+// trace records what clients publish and subscribe to, by connection id.
 type trace struct {
 	mu  sync.Mutex
 	did map[string]map[string]bool // connection, then "PUB subject" or "SUB subject [queue]"
@@ -60,8 +60,8 @@ var uses = map[string]func(t *testing.T, operator, reader *nats.Conn){
 	wire.App: useApp, wire.File: useFile, wire.Secret: useSecret,
 }
 
-// TestPerms_EverythingRunsOnThem runs functions, sleds, a hive and an operator, each with its own generated permissions.
-func TestPerms_EverythingRunsOnThem(t *testing.T) {
+// TestPerms_AreSufficientAndMinimal runs functions, sleds, a hive and an operator, each with its own generated permissions.
+func TestPerms_AreSufficientAndMinimal(t *testing.T) {
 	roles := []string{"operator", "reader", "trigger", "dead", "admin", "hive:h1"}
 	for _, name := range builtin.Names() {
 		roles = append(roles, "function:"+name)
@@ -74,7 +74,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 		log := &trace{did: map[string]map[string]bool{}}
 		s.Server().SetLogger(log, false, true)
 		var serving []*program
-		for range 2 { // the first replicas make the events stream, the second ones find it and look what it has read
+		for range 2 { // the first replicas create the events stream; the second find it and check its progress
 			for _, name := range builtin.Names() {
 				serving = append(serving, launch(t, s.argsAs("function."+name, "serve", name, "--http", "127.0.0.1:0")...))
 			}
@@ -97,7 +97,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 		for _, name := range builtin.Names() {
 			use := uses[name]
 			if use == nil {
-				t.Fatalf("nobody uses %s here: add it to uses", name)
+				t.Fatalf("function %s has no scenario: add it to uses", name)
 			}
 			use(t, operator, reader)
 		}
@@ -106,7 +106,7 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 		mustRequest(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).mustSucceed(t)
 		useAssetsAsHive(t, operator, s.connect("hive.h1"))
 		useTriggers(t, s.connect("trigger.trigger"))
-		if err := s.connect("dead.dead").Publish("muster.trigger.nosuch.op", nil); err != nil { // a function has to find it
+		if err := s.connect("dead.dead").Publish("muster.trigger.nosuch.op", nil); err != nil { // a function must dead-letter it
 			t.Fatal(err)
 		}
 		unlock := launch(t, s.argsAs("sled.913-0000019.2FAKE001", "sled", "unlock", "--part", "913-0000019", "--serial", "2FAKE001",
@@ -125,14 +125,14 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 			var unused []string
 			t.Cleanup(func() {
 				if t.Failed() {
-					t.Logf("not done: %s", strings.Join(unused, "; "))
+					t.Logf("unused permissions: %s", strings.Join(unused, "; "))
 				}
 			})
-			natstest.Eventually(t, startLimit, "all is done that is permitted, but leaving", func() bool {
+			natstest.Eventually(t, startLimit, "all permissions are used, except those for stopping", func() bool {
 				unused = slices.DeleteFunc(s.unused(log), func(what string) bool { return strings.Contains(what, "CONSUMER.DELETE") })
 				return len(unused) == 0
 			})
-			for _, p := range serving { // leaving takes permissions, too
+			for _, p := range serving { // a graceful stop also needs permissions
 				p.signal(syscall.SIGTERM)
 			}
 			for _, p := range serving {
@@ -140,14 +140,14 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 					t.Errorf("%v: exit %d", p.cmd.Args[1:3], code)
 				}
 			}
-			natstest.Eventually(t, startLimit, "all is done that is permitted", func() bool { // the server has seen them leave
+			natstest.Eventually(t, startLimit, "all permissions are used", func() bool { // the server has seen them leave
 				unused = s.unused(log)
 				return len(unused) == 0
 			})
 		}
 		for _, p := range append(all, unlock) {
 			if strings.Contains(strings.ToLower(p.err.String()), "permissions violation") {
-				t.Errorf("%v was refused something: %s", p.cmd.Args[1:3], tail(p.err.String(), 2000))
+				t.Errorf("%v had a permissions violation: %s", p.cmd.Args[1:3], tail(p.err.String(), 2000))
 			}
 		}
 	})
@@ -155,18 +155,19 @@ func TestPerms_EverythingRunsOnThem(t *testing.T) {
 
 var httpPrinted = regexp.MustCompile(`(?m)^http=(\S+)$`)
 
-// httpAddress is where an edge program serves HTTP.
+// httpAddress returns the address on which a hive or sled serves HTTP.
 func (p *program) httpAddress() string {
 	p.t.Helper()
 	var m []string
-	natstest.Eventually(p.t, startLimit, "the program says where it serves HTTP", func() bool {
+	natstest.Eventually(p.t, startLimit, "the program prints its HTTP address", func() bool {
 		m = httpPrinted.FindStringSubmatch(p.out.String())
 		return m != nil
 	})
 	return m[1]
 }
 
-// useDeclare has an operator use every op of declare, with and without an id, and a reader see it.
+// useDeclare calls every op of declare as an operator, with and without an id, and reads the
+// results as a reader.
 func useDeclare(t *testing.T, operator, reader *nats.Conn) {
 	t.Helper()
 	events, err := reader.SubscribeSync("muster.event.hive.h1")
@@ -175,7 +176,7 @@ func useDeclare(t *testing.T, operator, reader *nats.Conn) {
 	}
 	mustRequest(t, operator, "muster.declare.create.h1.a", stateBody("up")).mustSucceed(t)
 	if m, err := events.NextMsg(startLimit); err != nil || m.Header.Get("ce-type") != "muster.hive.declared.v1" {
-		t.Errorf("the reader hears no event: %v", err)
+		t.Errorf("the reader receives no event: %v", err)
 	}
 	mustRequest(t, operator, "muster.declare.set.h1.a", stateBody("paused"), "Muster-Request-Id", "once").mustSucceed(t)
 	mustRequest(t, operator, "muster.declare.set.h1.a", stateBody("paused"), "Muster-Request-Id", "once").mustSucceed(t)
@@ -240,13 +241,13 @@ func useResolve(t *testing.T, operator, reader *nats.Conn) {
 	mustRequest(t, operator, "muster.resolve.remove.fixed", "").mustDecode(t, &wire.ServiceRemoved{})
 }
 
-// useTriggers publishes a trigger for each function that is good for nothing. It is taken, and kept as one that failed.
+// useTriggers publishes an invalid trigger for each function, which dead-letters it.
 func useTriggers(t *testing.T, nc *nats.Conn) {
 	t.Helper()
 	for i, fn := range builtin.Values() {
 		changes := slices.IndexFunc(fn.Ops, func(op runtime.Op) bool { return op.Triggerable() })
 		if changes < 0 {
-			continue // it takes none
+			continue // the function accepts no triggers
 		}
 		subject := wire.TriggerSubject(fn.Name, fn.Ops[changes].Name, slices.Repeat([]string{"x"}, len(fn.Ops[changes].IDs))...)
 		header := nats.Header{
@@ -267,14 +268,14 @@ var rarelyUsed = map[string]string{
 	"$JS.API.STREAM.LEADER.STEPDOWN.MUSTER_EVENTS":            "the events stand still, on several servers",
 }
 
-// scans are for a large fleet. TestFleet_OnTwoReplicas has one.
+// scans matches the requests that only a large fleet causes. TestFleet_OnTwoReplicas covers them.
 var scans = regexp.MustCompile(`\.CONSUMER\.(CREATE|MSG\.NEXT|DELETE)\.KV_muster_(wanted|reported|labels|rollouts|apps)\.\*(\.\$KV\.\w+\.\*)?$`)
 
 // sharedSetup matches the requests that the first function makes on behalf of all: looking up and
 // creating buckets and streams, and dead-lettering unroutable triggers.
 var sharedSetup = regexp.MustCompile(`\.STREAM\.(CREATE|INFO)\.|\.(STREAM\.MSG\.(GET|DELETE)|CONSUMER\.INFO)\.MUSTER_TRIGGERS`)
 
-// unused holds what was permitted to what was done: who was permitted something and never did it has too much.
+// unused returns the permissions that were granted but never used.
 func (s *authServer) unused(log *trace) (all []string) {
 	s.t.Helper()
 	conns, err := s.Server().Connz(&server.ConnzOptions{Username: true, Limit: 1000, State: server.ConnAll})
@@ -283,7 +284,7 @@ func (s *authServer) unused(log *trace) (all []string) {
 	}
 	log.mu.Lock()
 	defer log.mu.Unlock()
-	board := regexp.MustCompile(`2FAKE00\d`) // sleds do different things: together they must do all
+	board := regexp.MustCompile(`2FAKE00\d`) // sleds have different roles, so their usage is combined
 	did, anybody := map[string]map[string]bool{}, map[string]bool{}
 	for _, by := range log.did {
 		for what := range by {

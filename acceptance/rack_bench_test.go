@@ -18,9 +18,9 @@ import (
 	"muster/wire"
 )
 
-// BenchmarkRack_AddOneTo31 measures adding a sled (machine) to a rack of 31, and reports the
-// highest number of revisions of the rack's record that one addition wrote. The server, the replica
-// and the sleds all run in this process.
+// BenchmarkRack_AddOneTo31 measures adding a sled to a rack of 31, and reports the highest number
+// of revisions of the rack's record that one addition wrote. The server, the replica and the sleds
+// all run in this process.
 //
 // Each iteration uses up a sled subnet, and a rack has enough for 224 iterations. Run it with
 // -benchtime 20x.

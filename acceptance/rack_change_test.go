@@ -20,7 +20,7 @@ func membersBody(serials ...string) string {
 	return peers + "}"
 }
 
-// configureBody has the key as join.network shows it.
+// configureBody returns a configure request, with the key as join.network shows it.
 func configureBody(infraLast, within string) string {
 	return strings.NewReplacer(`"trust_quorum_peers":[]`, `"confirm_within":"`+within+`"`, "hush-hush", "[redacted]").Replace(joinBody(infraLast))
 }
@@ -32,7 +32,7 @@ func (f *sledFleet) joinRack(serials ...string) {
 	f.completeJoin("r1", serials...)
 }
 
-// change asks for a change of r1, again while a busy machine makes sleds seem silent.
+// change requests a change of r1, and retries while a busy machine makes sleds appear silent.
 func (f *sledFleet) change(op, body string, headers ...string) (reply wire.JoinStarted) {
 	f.t.Helper()
 	var a parsedReply
@@ -58,7 +58,7 @@ func (f *sledFleet) waitChanged(outcome string) join.Status {
 	})
 }
 
-// process starts a sled as a process, on its line and its store.
+// process starts a sled as a process, with its existing proxy and store.
 func (f *sledFleet) process(serial string, args ...string) *sledProcess {
 	f.t.Helper()
 	p := startSled(f.t, f.sled(serial).proxy.URL(), serial, f.sled(serial).dir, args...)
@@ -132,7 +132,7 @@ func TestRackChange_RemovedSledComesBack(t *testing.T) {
 		if s := f.waitChanged(wire.OutcomeDone); !slices.Equal(s.Expunged, []wire.Baseboard{baseboard("a")}) {
 			t.Errorf("expunged: %v", s.Expunged)
 		}
-		replica.killAndWait() // the next one has heard nothing of it
+		replica.killAndWait() // the next replica knows only the stored record
 		f.serve("join")
 		for i, dir := range []string{a.dir, backup} {
 			f.sled("a").dir = dir
@@ -166,7 +166,7 @@ func TestRackChange_Trial(t *testing.T) {
 			t.Helper()
 			natstest.Eventually(t, startLimit, "the command was run for "+want, func() bool { return strings.Join(readLines(t, did), "") == want })
 		}
-		inForce := func(want uint64) {
+		checkCurrent := func(want uint64) {
 			t.Helper()
 			var n wire.RackNetwork
 			if mustRequest(t, f.nc, "muster.join.network.r1", "").mustDecode(t, &n); n.Generation != want {
@@ -178,10 +178,10 @@ func TestRackChange_Trial(t *testing.T) {
 			mustRequest(t, f.nc, "muster.join.configure.r1", strings.Replace(good, bad[0], bad[1], 1)).mustFailWith(t, wire.InvalidRequest)
 		}
 		if got := f.change("configure", configureBody("172.20.15.22", "1h")); got.Changed || got.Generation != 1 {
-			t.Errorf("the config in force: %+v", got)
+			t.Errorf("the current config: %+v", got)
 		}
 
-		// It cuts every cable.
+		// This trial disconnects every sled.
 		f.change("configure", configureBody("172.20.15.23", "6s"))
 		natstest.Eventually(t, startLimit, "the trial has begun", func() bool { return len(readLines(t, did)) > 1 })
 		for _, serial := range all {
@@ -189,7 +189,7 @@ func TestRackChange_Trial(t *testing.T) {
 		}
 		has("121")
 		f.waitChanged(wire.OutcomeWentBack)
-		inForce(1)
+		checkCurrent(1)
 		mustRequest(t, f.nc, "muster.join.confirm.r1", `{"generation":2}`).mustFailWith(t, wire.StaleGeneration)
 		for _, serial := range all {
 			f.sled(serial).proxy.Heal()
@@ -198,7 +198,7 @@ func TestRackChange_Trial(t *testing.T) {
 		// A sled and the replica are killed before the confirmation.
 		f.change("configure", good)
 		f.waitChanging(join.AwaitingConfirmation)
-		inForce(3)
+		checkCurrent(3)
 		mustRequest(t, f.nc, "muster.join.members.r1", membersBody("a", "b", "d")).mustFailWith(t, wire.ChangeInProgress)
 		a.killAndWait()
 		replica.killAndWait()
@@ -208,7 +208,7 @@ func TestRackChange_Trial(t *testing.T) {
 		f.sled("a").proxy.Heal()
 		f.serve("join")
 		watch := launch(t, "watch", "rack", "r1", "--nats", f.node.URL())
-		natstest.Eventually(t, startLimit, "watch says how to confirm", func() bool { return strings.Contains(watch.out.String(), "confirm") })
+		natstest.Eventually(t, startLimit, "watch shows how to confirm", func() bool { return strings.Contains(watch.out.String(), "confirm") })
 		f.change("confirm", `{"generation":3}`)
 		f.waitChanged(wire.OutcomeDone)
 		has("121313")
@@ -232,7 +232,7 @@ func TestRacksDocument(t *testing.T) {
 	f.completeJoin("r2")
 	for _, s := range readDocCommands(t, "../docs/racks.md") {
 		if got := runDocCommand(t, s.command, url); normalizeOutput(got) != normalizeOutput(s.output) {
-			t.Fatalf("$ %s\nprints\n%s\nthe page says\n%s", s.command, got, s.output)
+			t.Fatalf("$ %s\nprints\n%s\nthe page shows\n%s", s.command, got, s.output)
 		}
 	}
 }

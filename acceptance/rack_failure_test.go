@@ -27,7 +27,7 @@ func (f *sledFleet) waitSummary(code int, text string) (out string) {
 			f.t.Logf("muster status printed:\n%s", out)
 		}
 	}()
-	natstest.Eventually(f.t, startLimit, "muster status says "+text, func() bool {
+	natstest.Eventually(f.t, startLimit, "muster status shows "+text, func() bool {
 		var got int
 		got, out = f.muster("status")
 		return got == code && strings.Contains(out, text)

@@ -21,11 +21,9 @@ import (
 	"muster/wire"
 )
 
-// This file is the harness for tests of the join function. Join forms a rack from several machines,
-// called sleds: it creates their trust quorum (a secret shared among them), starts their agents and
-// distributes the rack's network config.
+// This file is the harness for tests of the join function.
 
-// baseboard returns the hardware identity of the test sled with the given serial number.
+// baseboard returns the baseboard of the test sled with the given serial number.
 func baseboard(serial string) wire.Baseboard {
 	return wire.Baseboard{PartNumber: "913-0000019", SerialNumber: serial}
 }
@@ -70,7 +68,7 @@ func newSledFleet(t *testing.T) *sledFleet {
 	return f
 }
 
-// serve starts a control plane replica and waits until it is ready.
+// serve starts a replica and waits until it is ready.
 func (f *sledFleet) serve(args ...string) *program {
 	f.t.Helper()
 	return serveProcess(f.t, f.node.URL(), args...)
@@ -191,7 +189,7 @@ func (f *sledFleet) reset(rack string) {
 
 // completeJoin requests completion until it succeeds. It then checks that the given sleds have
 // committed, have started and have the final network config, and that the rack's history is
-// consistent. It returns the generation (version number) of that config.
+// consistent. It returns the generation of that config.
 func (f *sledFleet) completeJoin(rack string, serials ...string) (generation uint64) {
 	f.t.Helper()
 	var done wire.JoinCompleted
@@ -217,9 +215,9 @@ func (f *sledFleet) completeJoin(rack string, serials ...string) (generation uin
 // across revisions.
 type rackRevision struct {
 	ID, State  string
-	Generation uint64           // version of the accepted network config
-	Written    uint64           `json:"written_generation"`
-	Epoch      uint64           // version of the trust quorum
+	Generation uint64 // of the accepted network config
+	Written    uint64 `json:"written_generation"`
+	Epoch      uint64
 	Config     json.RawMessage  // trust quorum configuration
 	Acked      []wire.Baseboard `json:"acked_prepares"`
 }

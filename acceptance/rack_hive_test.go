@@ -38,7 +38,7 @@ func TestSledAsHive(t *testing.T) {
 		mustRequest(t, f.nc, "muster.declare.set.ha.web", stateBody("up")).mustSucceed(t)
 		f.startJoin("r1", "172.20.15.22", all[:3]...)
 		labelled("ha", "part:913-0000019 rack:r1 serial:a zone:z")
-		natstest.Eventually(t, startLimit, "the hive does what is declared, and is ready", func() bool {
+		natstest.Eventually(t, startLimit, "the hive applies its declaration, and is ready", func() bool {
 			var status wire.HiveStatus
 			mustRequest(t, f.nc, "muster.declare.status.ha", "").mustDecode(t, &status)
 			ready, _ := fetch(t, sleds[0].httpAddress()+"/readyz")

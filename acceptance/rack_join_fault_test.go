@@ -13,13 +13,14 @@ import (
 	"muster/wire"
 )
 
-// takeover is how long what a dead replica or coordinator had in hand may lie, by the contract.
+// The contract's limits on how long the work of a dead replica or coordinator may stall.
 const (
 	replicaTakeover     = 15 * time.Second
 	coordinatorTakeover = 10 * time.Second
 )
 
-// The only replica is killed while a rack stands at each place of a join. The next one goes on from the records.
+// The only replica is killed while a rack is stalled at each stage of a join. The next replica
+// resumes from the records.
 func TestJoinFault_ReplicaKilledAtEveryStep(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -32,7 +33,7 @@ func TestJoinFault_ReplicaKilledAtEveryStep(t *testing.T) {
 		f.releaseAll()
 		f.serve("join")
 		for _, p := range joinStages {
-			f.waitStatus(promisedLimit(replicaTakeover), p.name, "goes on", func(s join.Status) bool {
+			f.waitStatus(promisedLimit(replicaTakeover), p.name, "continues", func(s join.Status) bool {
 				return s.State == join.AwaitingCompletion || s.State == join.Completed
 			})
 		}
@@ -45,8 +46,8 @@ func TestJoinFault_ReplicaKilledAtEveryStep(t *testing.T) {
 	})
 }
 
-// The coordinator is killed while a rack stands at each place of a join. As long as its epoch is not being committed another
-// takes over with a higher one; when it is back, all join.
+// The coordinator is killed while a rack is stalled at each stage of a join. Unless its epoch is
+// being committed, another sled takes over with a higher epoch. When it returns, all sleds join.
 func TestJoinFault_CoordinatorKilledAtEveryStep(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -90,7 +91,7 @@ func TestJoinFault_CoordinatorKilledAtEveryStep(t *testing.T) {
 	})
 }
 
-// The broker is restarted while a rack stands at each place of a join.
+// NATS is restarted while a rack is stalled at each stage of a join.
 func TestJoinFault_BrokerRestartedAtEveryStep(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -107,8 +108,9 @@ func TestJoinFault_BrokerRestartedAtEveryStep(t *testing.T) {
 	})
 }
 
-// A rack is reset at each place of a join, while the sleds that hold it there are silent: they are named, and the rack stays.
-// What they were asked before arrives late. The reset repeated leaves nothing, and all join anew.
+// A rack is reset at each stage of a join, while the sleds that stall it are silent. The error
+// names them, and the rack remains. Their earlier requests arrive late. A second reset leaves
+// nothing behind, and all sleds join again.
 func TestJoinFault_ResetAtEveryStep(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -121,7 +123,7 @@ func TestJoinFault_ResetAtEveryStep(t *testing.T) {
 			return request{subject: "muster.join.reset." + joinStages[i].name, body: `{"confirm":"` + joinStages[i].name + `"}`}
 		})
 		for i, p := range joinStages {
-			if p.heldOp == "" || p.state == join.Starting { // nobody is silent; nobody was ever asked
+			if p.heldOp == "" || p.state == join.Starting { // no sled is silent, or none was contacted
 				answers[i].mustDecode(t, &wire.RackWasReset{})
 				continue
 			}
@@ -140,7 +142,7 @@ func TestJoinFault_ResetAtEveryStep(t *testing.T) {
 				}
 			}
 			if s := f.startJoin(p.name, "172.20.15.23", p.sleds()...); s.ID == first[p.name] || !s.Changed {
-				t.Errorf("%s begins anew as %+v", p.name, s)
+				t.Errorf("%s restarts as %+v", p.name, s)
 			}
 		}
 		for _, p := range joinStages {
@@ -149,7 +151,7 @@ func TestJoinFault_ResetAtEveryStep(t *testing.T) {
 	})
 }
 
-// What a sled was asked for an epoch that was given up arrives when the next one is under way, and so do its answers.
+// Requests and replies of a superseded epoch arrive while the next epoch is in progress.
 func TestJoinFault_LateToASupersededEpoch(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -166,7 +168,7 @@ func TestJoinFault_LateToASupersededEpoch(t *testing.T) {
 		f.waitStatus(startLimit, "late", "prepares epoch 2", func(s join.Status) bool { return s.State == join.Preparing && s.Config.Epoch == 2 })
 		f.holdRequests("late9")
 		f.waitStatus(startLimit, "late", "waits for late8", func(s join.Status) bool { return s.State == join.Committing && len(s.Missing) == 1 })
-		// Seven of eight have committed, six are enough to go on with other members.
+		// Seven of eight sleds have committed, and six are enough to change the members.
 		f.holdRequests("late8", wire.SledCommit, wire.SledPrepare)
 		f.startJoin("late", "172.20.15.22", all...)
 		f.waitStatus(startLimit, "late", "prepares epoch 3", func(s join.Status) bool { return s.State == join.Preparing && s.Config.Epoch == 3 })
@@ -180,8 +182,8 @@ func TestJoinFault_LateToASupersededEpoch(t *testing.T) {
 	})
 }
 
-// A sled loses its store and is back under its name: before it has committed the join goes through by itself, afterwards
-// it is shown, and a reset is the way out.
+// A sled loses its store and returns with the same baseboard. If it had not committed, the join
+// completes unaided. Otherwise status shows the sled, and a reset recovers the rack.
 func TestJoinFault_SledWipedAndBack(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -270,9 +272,9 @@ func TestJoinFault_TwoStartsAtOnce(t *testing.T) {
 	})
 }
 
-// Complete and a correction of the network config come at once, on two replicas: both together, or complete in the middle
-// of the correction, whose config is stored and not yet accepted. One comes before the other; a correction that was
-// accepted is what complete answers.
+// A complete request races a correction of the network config on two replicas: either both start
+// together, or complete arrives when the new config is stored but not yet accepted. The two are
+// serialized, and complete returns the generation of an accepted correction.
 func TestJoinFault_CompleteAndCorrectionAtOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)

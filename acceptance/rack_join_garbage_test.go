@@ -21,9 +21,9 @@ var garbageReplies = []string{
 	`{"status":"committed","config":{},"generation":18446744073709551615}`,
 }
 
-// One sled of each rack answers garbage, a kind of it in each rack, and is the first of its rack, which would coordinate:
-// to everything, or to everything but the question who it is. It is never taken for anything else than a sled that is
-// missing; others are not disturbed. Replaced by a sane one, the join goes through.
+// In each rack, the first sled, which would coordinate, sends one kind of invalid reply: to all
+// requests, or to all but the identity request. It is treated as missing, and other sleds are
+// unaffected. Once a working sled replaces it, the join completes.
 func TestJoinFault_SledAnswersGarbage(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -31,7 +31,7 @@ func TestJoinFault_SledAnswersGarbage(t *testing.T) {
 		type madRack struct {
 			name, text, mad, sane string
 			others                []string
-			acks                  bool // an object that is no error acks a prepare, whatever is in it
+			acks                  bool // any object that is not an error acks a prepare
 		}
 		var racks []madRack
 		for i, text := range garbageReplies {
@@ -40,9 +40,9 @@ func TestJoinFault_SledAnswersGarbage(t *testing.T) {
 				r.mad, r.sane, r.others = r.name+"a", r.name+"s", []string{r.name + "b", r.name + "c"}
 				racks = append(racks, r)
 				f.runSleds(r.others...)
-				who := f.identity(r.others[0])
-				who.Baseboard = baseboard(r.mad)
-				self, err := json.Marshal(who)
+				identity := f.identity(r.others[0])
+				identity.Baseboard = baseboard(r.mad)
+				self, err := json.Marshal(identity)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -51,7 +51,7 @@ func TestJoinFault_SledAnswersGarbage(t *testing.T) {
 					if kind == "most" && m.Subject == wire.SledSubject(baseboard(r.mad), wire.SledIdentity) {
 						answer = self
 					}
-					_ = m.Respond(answer) // whoever asked may have gone
+					_ = m.Respond(answer) // the caller may have disconnected
 				})
 				if err != nil {
 					t.Fatal(err)
@@ -66,7 +66,7 @@ func TestJoinFault_SledAnswersGarbage(t *testing.T) {
 			t.Errorf("a rack beside those: generation %d", g)
 		}
 		for _, r := range racks {
-			f.waitStatus(promisedLimit(coordinatorTakeover), r.name, fmt.Sprintf("goes on without the sled that answers %.40q", r.text), func(s join.Status) bool {
+			f.waitStatus(promisedLimit(coordinatorTakeover), r.name, fmt.Sprintf("continues without the sled that answers %.40q", r.text), func(s join.Status) bool {
 				if !slices.Equal(s.Missing, []wire.Baseboard{baseboard(r.mad)}) {
 					return false
 				}

@@ -13,11 +13,12 @@ import (
 	"muster/runtime/natstest"
 )
 
-// idleTime is longer than any pause in what runs while nothing happens: sleds announce themselves every 10 s.
+// idleTime is longer than the interval of any periodic traffic. Sleds announce themselves every 10
+// s.
 const idleTime = 11 * time.Second
 
-// Racks that have joined cost no traffic but their sleds' announcements. What a replica does whether there are racks or
-// not, it asks after its buckets and for work, names no rack and no sled.
+// Joined racks cause no traffic except their sleds' announcements. A replica's background requests,
+// which check its buckets and pull work, name no rack or sled.
 func TestIdleRacksCostNoTraffic(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -33,7 +34,7 @@ func TestIdleRacksCostNoTraffic(t *testing.T) {
 				return strings.Contains(metrics, "\n"+line+"\n")
 			})
 		}
-		natstest.Eventually(t, startLimit, "the log says what has changed", func() bool { // after the answer
+		natstest.Eventually(t, startLimit, "the log records the change", func() bool { // logged after the reply
 			log := replica.err.String()
 			return strings.Contains(log, "msg=changed function=join rack=done") && strings.Contains(log, "state=completed old_state=")
 		})
@@ -51,7 +52,7 @@ func TestIdleRacksCostNoTraffic(t *testing.T) {
 			case strings.HasPrefix(m.Subject, "$KV.muster_sleds.913-0000019.idle"):
 				announced[m.Subject]++
 			case !ofReplicas.MatchString(m.Subject) && !serverSubjects.MatchString(m.Subject), strings.Contains(m.Subject, "idle"):
-				if time.Since(begun) < 2*time.Second { // the driver's last ack and the roll call come after the answer
+				if time.Since(begun) < 2*time.Second { // the driver's last ack and its poll of the sleds follow the reply
 					quiet = time.Now()
 					return
 				}

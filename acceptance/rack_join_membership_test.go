@@ -21,7 +21,7 @@ import (
 
 // A sled of rack A does not answer its prepare. On the same replica, that delays neither rack B
 // nor 50 declarations.
-func TestSlowSledHoldsUpNobody(t *testing.T) {
+func TestSlowSledDelaysNoOtherRequest(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		f.serve("join", "declare")
@@ -42,14 +42,14 @@ func TestSlowSledHoldsUpNobody(t *testing.T) {
 			t.Errorf("rack B and the declarations took %v", took)
 		}
 		if s := f.status("A"); s.State != join.Preparing {
-			t.Errorf("A is %s while its sled sits on its prepare", s.State)
+			t.Errorf("A is %s while its sled's prepare is delayed", s.State)
 		}
 		f.holdRequests("slow3")
 		f.completeJoin("A", slow...)
 	})
 }
 
-// sledStates are what join.sleds says of sleds.
+// sledStates returns the states that join.sleds reports.
 func (f *sledFleet) sledStates() map[string]string {
 	f.t.Helper()
 	var list wire.Sleds
@@ -61,7 +61,8 @@ func (f *sledFleet) sledStates() map[string]string {
 	return states
 }
 
-// Nine sleds, seven have committed, two are silent; the two are replaced. The first coordinator of the new epoch is silent.
+// Seven of nine sleds have committed, and the two silent ones are replaced. The first coordinator
+// of the new epoch is silent.
 func TestTwoOfNineSledsAreReplaced(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -150,22 +151,23 @@ func TestFailedStartOfASledIsRepeated(t *testing.T) {
 			t.Errorf("a sled that has committed and not started shows as %s", got)
 		}
 		if id := f.identity("sick2"); id.Started || id.CommittedEpoch == nil || *id.CommittedEpoch != 1 {
-			t.Errorf("it says %+v", id)
+			t.Errorf("the sled reports %+v", id)
 		}
 		if err := os.WriteFile(cure, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		f.waitStatus(startLimit, "r1", "has joined", func(s join.Status) bool { return s.State == join.AwaitingCompletion })
 		f.completeJoin("r1", sleds...)
-		// Each failure says something else, which must not become a revision each.
+		// Each failure has a different message, which must not cause a revision each time.
 		if n := len(f.history("r1")); n > 20 {
 			t.Errorf("%d revisions", n)
 		}
 	})
 }
 
-// Complete is asked for over and over, its reply is lost, and its replica is killed in the middle: one outcome, one change.
-func TestCompleteOverAndOverHasOneOutcome(t *testing.T) {
+// Complete is requested repeatedly, its reply is lost, and its replica is killed midway. There is
+// one outcome and one change.
+func TestRepeatedCompleteHasOneOutcome(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		replica := f.serve("join")
@@ -195,7 +197,7 @@ func TestCompleteOverAndOverHasOneOutcome(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer sub.Unsubscribe() //nolint:errcheck // the connection ends
+		defer sub.Unsubscribe() //nolint:errcheck // the connection is closed anyway
 		if err := f.nc.PublishRequest("muster.join.complete.r1", "lost", nil); err != nil {
 			t.Fatal(err)
 		}
@@ -233,8 +235,8 @@ func TestCompleteOverAndOverHasOneOutcome(t *testing.T) {
 	})
 }
 
-// Only legal memberships pass, the rule is named, and no sled is contacted for a request that is refused.
-func TestOnlyLegalMembershipsPass(t *testing.T) {
+// An invalid membership is rejected with the rule that it breaks, and no sled is contacted.
+func TestInvalidMembershipsAreRejected(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		f.serve("join")
@@ -282,7 +284,7 @@ func TestOnlyLegalMembershipsPass(t *testing.T) {
 			}
 		}
 		if all := contacted(); len(all) > 0 {
-			t.Errorf("sleds were contacted for what was refused: %v", all)
+			t.Errorf("sleds were contacted for a rejected request: %v", all)
 		}
 		f.startJoin("thirtytwo", "172.20.15.22", many(32)...)
 		f.waitStatus(startLimit, "thirtytwo", "looks for its sleds", func(s join.Status) bool { return s.State == join.Starting && len(s.Missing) == 32 })
@@ -292,7 +294,7 @@ func TestOnlyLegalMembershipsPass(t *testing.T) {
 			t.Error("the spy sees nothing")
 		}
 
-		// What a sled itself takes, in a rack that has committed epoch 1.
+		// The sleds validate requests too, here in a rack that has committed epoch 1.
 		id := f.identity("m1")
 		order := func(rack, epoch, last, threshold string, serials ...string) string {
 			body := joinBody("", serials...)
@@ -326,7 +328,7 @@ func TestOnlyLegalMembershipsPass(t *testing.T) {
 			}
 		}
 		if after := f.identity("m1"); *after.PreparedEpoch != 1 || *after.CommittedEpoch != 1 {
-			t.Errorf("it took something of that: %+v", after)
+			t.Errorf("the sled applied a rejected request: %+v", after)
 		}
 	})
 }

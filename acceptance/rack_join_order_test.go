@@ -14,7 +14,7 @@ import (
 	"muster/wire"
 )
 
-// What happens to the machines of a rack, and what is asked of it, comes in any order.
+// These tests interleave sled failures and requests in unusual orders.
 
 // restartWithoutStore stops each sled and restarts it with an empty store.
 func (f *sledFleet) restartWithoutStore(serials ...string) {
@@ -38,8 +38,8 @@ func problemsOf(s join.Status) (all []string) {
 	return all
 }
 
-// A sled that has lost its store is shown, in whatever state its rack is, while the others can still recover the secret.
-// The rack is not completed over it, and no other rack takes it.
+// Status shows a sled that has lost its store, in any state of its rack, while the other sleds can
+// still recover the secret. The rack cannot be completed, and no other rack can take the sled.
 func TestJoinOrder_ALostStoreIsShownAndNotCompleted(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -72,9 +72,9 @@ func TestJoinOrder_ALostStoreIsShownAndNotCompleted(t *testing.T) {
 			t.Errorf("complete over two lost stores: %+v", e)
 		}
 
-		// Another rack is told whose it is.
+		// Another rack's status names the rack that owns the sled.
 		f.startJoin("thief", "172.20.15.22", "waits2", "done2", "spare1", "spare2")
-		s = f.waitStatus(startLimit, "thief", "says whose the sleds are", func(s join.Status) bool { return hasProblem(s, "waits2") && hasProblem(s, "done2") })
+		s = f.waitStatus(startLimit, "thief", "names the rack that owns the sleds", func(s join.Status) bool { return hasProblem(s, "waits2") && hasProblem(s, "done2") })
 		for _, rack := range []string{"waits", "done"} {
 			if !strings.Contains(fmt.Sprint(problemsOf(s)), "rack "+rack) {
 				t.Errorf("problems do not name %s: %q", rack, problemsOf(s))
@@ -85,14 +85,15 @@ func TestJoinOrder_ALostStoreIsShownAndNotCompleted(t *testing.T) {
 				t.Errorf("%s was taken", serial)
 			}
 		}
-		// What problems advise helps.
+		// The advice in the problems works.
 		f.reset("waits")
 		f.reset("done")
 		f.completeJoin("thief", "waits2", "done2", "spare1", "spare2")
 	})
 }
 
-// Completion is asked for while a sled is still at its network config, and another has written it and loses its store then.
+// Completion is requested while one sled is still writing its network config, and another has
+// written it and then loses its store.
 func TestJoinOrder_ALostStoreAtTheLastStep(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -107,7 +108,7 @@ func TestJoinOrder_ALostStoreAtTheLastStep(t *testing.T) {
 		f.holdRequests("last3")
 		s := f.waitStatus(startLimit, "last", "shows last1", func(s join.Status) bool { return hasProblem(s, "last1") })
 		if s.State == join.Completed {
-			t.Error("it is completed over a lost store")
+			t.Error("the rack was completed despite a lost store")
 		}
 		mustRequest(t, f.nc, "muster.join.complete.last", "", "Muster-Timeout", "1s").mustFailWith(t, wire.DeadlineExceeded)
 		f.reset("last")
@@ -116,9 +117,10 @@ func TestJoinOrder_ALostStoreAtTheLastStep(t *testing.T) {
 	})
 }
 
-// A coordinator's order to begin an epoch is delayed, and its rack is reset without it. When the
-// order arrives, the coordinator binds only itself, and the advice in the rack's problems frees it.
-func TestJoinOrder_ACoordinatorHearsLate(t *testing.T) {
+// A coordinator's request to begin an epoch is delayed, and its rack is reset without it. When the
+// request arrives, the coordinator binds only itself, and the advice in the rack's problems frees
+// it.
+func TestJoinOrder_DelayedRequestToACoordinator(t *testing.T) {
 	for name, silent := range map[string]bool{"all messages are delayed": true, "only orders are delayed": false} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -137,12 +139,12 @@ func TestJoinOrder_ACoordinatorHearsLate(t *testing.T) {
 				f.holdRequests("late1")
 				f.identity("late1")
 				f.startJoin("anew", "172.20.15.22", "late1", "late2", "late3")
-				s := f.waitStatus(startLimit, "anew", "has joined, or says what holds it up", func(s join.Status) bool {
+				s := f.waitStatus(startLimit, "anew", "has joined, or reports what blocks it", func(s join.Status) bool {
 					return s.State == join.AwaitingCompletion || strings.Contains(fmt.Sprint(problemsOf(s)), "muster call ")
 				})
 				for _, serial := range []string{"late2", "late3"} {
 					if hasProblem(s, serial) {
-						t.Errorf("more than the late one is bound: %q", problemsOf(s))
+						t.Errorf("sleds other than the late one are bound: %q", problemsOf(s))
 					}
 				}
 				if s.State != join.AwaitingCompletion {
@@ -171,7 +173,7 @@ func (f *sledFleet) runAdvisedCalls(s join.Status) {
 	}
 }
 
-// Once sleds have their subnets, a correction with another rack subnet is refused, with the way out.
+// Once sleds have their subnets, a correction with another rack subnet is rejected with advice.
 func TestJoinOrder_AnotherSubnetAfterTheFirst(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -191,7 +193,7 @@ func TestJoinOrder_AnotherSubnetAfterTheFirst(t *testing.T) {
 	})
 }
 
-// Other sleds are asked for while an epoch is being committed that may still be: the join goes on as it was.
+// A change of sleds is rejected while an epoch may still commit, and the join continues unchanged.
 func TestJoinOrder_OtherSledsWhileSomeCommit(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -204,7 +206,7 @@ func TestJoinOrder_OtherSledsWhileSomeCommit(t *testing.T) {
 		f.waitStatus(startLimit, "com", "waits for two commits", func(s join.Status) bool { return s.State == join.Committing && len(s.Missing) == 2 })
 		e := mustRequest(t, f.nc, "muster.join.start.com", rackBody("com", "172.20.15.23", "com1", "com2", "com4")).mustFailWith(t, wire.MembershipChangeNoLongerAllowed)
 		if !strings.Contains(e.Message, "reset") {
-			t.Errorf("no way out: %s", e.Message)
+			t.Errorf("the error does not advise a reset: %s", e.Message)
 		}
 		f.holdRequests("com2")
 		f.holdRequests("com3")
@@ -214,7 +216,7 @@ func TestJoinOrder_OtherSledsWhileSomeCommit(t *testing.T) {
 	})
 }
 
-// A start that is repeated with its id when its rack was reset gets its first outcome, and leaves nothing behind.
+// A start that is retried after its rack was reset gets its first outcome, and stores nothing.
 func TestJoinOrder_ARetryLeavesNothingBehind(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -234,8 +236,8 @@ func TestJoinOrder_ARetryLeavesNothingBehind(t *testing.T) {
 	})
 }
 
-// A sled whose disk is full holds its rack up: problems say why, whichever sled it is and whatever it cannot store. Once there
-// is room the join goes on.
+// A sled with a full disk stalls its rack, and the problems give the reason, for any sled and any
+// failed write. The join continues once there is space.
 func TestJoinOrder_AFullDisk(t *testing.T) {
 	for name, x := range map[string]struct{ serial, until string }{
 		"the coordinator's":           {"full1", ""},
@@ -266,7 +268,7 @@ func TestJoinOrder_AFullDisk(t *testing.T) {
 					f.startJoin("full", "172.20.15.22", all...)
 				}
 				f.holdRequests(x.serial)
-				f.waitStatus(startLimit, "full", "says that there is no space", func(s join.Status) bool {
+				f.waitStatus(startLimit, "full", "reports the full disk", func(s join.Status) bool {
 					return slices.ContainsFunc(problemsOf(s), func(p string) bool {
 						return strings.HasPrefix(p, x.serial+": ") && strings.Contains(p, "no space left on device")
 					})

@@ -14,7 +14,7 @@ import (
 	"muster/wire"
 )
 
-// joinBody is a join request with sleds of these serial numbers. The md5 key in it is a secret.
+// joinBody returns a join request for sleds with these serial numbers. Its md5 key is a secret.
 func joinBody(infraLast string, serials ...string) string {
 	var peers []string
 	for _, s := range serials {
@@ -49,7 +49,8 @@ func waitState(t *testing.T, nc *nats.Conn, rack string, want join.State) (s joi
 	return s
 }
 
-// An operator mistypes a sled, sees which one is awaited, sends the request again, and the join goes on under the same id.
+// An operator mistypes a sled, sees which one is missing, and corrects the request. The join
+// continues with the same id.
 func TestJoinOfAMistypedSled(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
@@ -72,7 +73,8 @@ func TestJoinOfAMistypedSled(t *testing.T) {
 				t.Errorf("sled %s is %s", sled.Baseboard, sled.StartState.Type)
 			}
 		}
-		// Another network config while completion is awaited: complete is refused until it is written, then answers it.
+		// The network config is corrected while the rack awaits completion. Complete is rejected
+		// until the config is written, and then returns its generation.
 		var third wire.JoinStarted
 		mustRequest(t, nc, "muster.join.start.r2", joinBody("172.20.15.23", serials(3)...)).mustDecode(t, &third)
 		if third.Generation <= first.Generation || third.ID != first.ID {
@@ -114,7 +116,7 @@ func TestJoinOfAMistypedSled(t *testing.T) {
 		if strings.Contains(replica.err.String(), "hush") || strings.Contains(replica.out.String(), "hush") {
 			t.Error("the log holds a secret")
 		}
-		// A clean slate, and the same sleds join again.
+		// After a reset, the same sleds join again.
 		mustRequest(t, nc, "muster.join.reset.r2", `{"confirm":"r2","force":true}`).mustDecode(t, &wire.RackWasReset{})
 		waitState(t, nc, "r2", join.Uninitialized)
 		mustRequest(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", serials(3)...)).mustDecode(t, &wire.JoinStarted{})

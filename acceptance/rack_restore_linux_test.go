@@ -10,7 +10,7 @@ import (
 )
 
 // The members and the network of a rack change after a backup. After the restore, the operator does
-// only what muster status says.
+// only what muster status advises.
 func TestServer_RackAfterARestore(t *testing.T) {
 	t.Parallel()
 	c := startServerCluster(t, 1)
@@ -32,10 +32,10 @@ func TestServer_RackAfterARestore(t *testing.T) {
 	}
 	status := func(text string) (out string) {
 		t.Helper()
-		natstest.Eventually(t, clusterLimit, "muster status says "+text, func() bool {
+		natstest.Eventually(t, clusterLimit, "muster status shows "+text, func() bool {
 			out = c.run("status", "--context", operator).out.String()
 			if strings.Contains(out, "secret is lost") {
-				t.Fatalf("the secret is intact, but status says:\n%s", out)
+				t.Fatalf("the secret is intact, but status shows:\n%s", out)
 			}
 			return strings.Contains(out, text)
 		})

@@ -16,7 +16,7 @@ import (
 	"muster/wire"
 )
 
-// sledProcess is a `muster sled` and how it was started.
+// sledProcess is a running `muster sled` with its settings.
 type sledProcess struct {
 	*program
 	args []string
@@ -52,8 +52,8 @@ func waitIdentity(t *testing.T, nc *nats.Conn, serial, what string, is func(wire
 
 var unlockedLine = regexp.MustCompile(`(?m)^unlocked rack=\S+ epoch=(\d+) shares=2 of 3 fingerprint=([0-9a-f]{16})$`)
 
-// Sleds are processes of their own, killed and started again while their rack joins: each goes on with what it kept. In the
-// end any threshold of them recovers the secret.
+// Sled processes are killed and restarted while their rack joins, and each resumes from its store.
+// Afterwards any threshold of them recovers the secret.
 func TestSledsAreKilledWhileTheirRackJoins(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
@@ -67,7 +67,7 @@ func TestSledsAreKilledWhileTheirRackJoins(t *testing.T) {
 	one := startSled(t, s.URL(), "2FAKE001", t.TempDir(), hooks...)
 	two := startSled(t, s.URL(), "2FAKE002", t.TempDir())
 	mustRequest(t, nc, "muster.join.start.r1", joinBody("172.20.15.22", serials(3)...)).mustDecode(t, &wire.JoinStarted{})
-	// The third is not there yet. The coordinator is killed when it has prepared, and the other one, too.
+	// The third sled has not started yet. The other two are killed after they have prepared.
 	waitIdentity(t, nc, "2FAKE001", "has prepared", func(id wire.Identity) bool { return id.PreparedEpoch != nil })
 	waitIdentity(t, nc, "2FAKE002", "has prepared", func(id wire.Identity) bool { return id.PreparedEpoch != nil })
 	if code, _ := one.unlock(t); code != 4 {
@@ -99,7 +99,7 @@ func TestSledsAreKilledWhileTheirRackJoins(t *testing.T) {
 		t.Errorf("unlock by one alone: exit %d, want 5", code)
 	}
 
-	// The commands: once for the start and the generation, and on-start once more when the process starts again.
+	// Each hook runs once, and on-start runs again when the process restarts.
 	if got := readLines(t, filepath.Join(out, "starts")); len(got) != 1 || !strings.HasSuffix(got[0], " fd00:1122:3344:201::/64") {
 		t.Errorf("on-start: %q", got)
 	}
@@ -119,7 +119,8 @@ func TestSledsAreKilledWhileTheirRackJoins(t *testing.T) {
 	}
 }
 
-// The coordinator of a rack dies, and the rack is reset without it. When it is back, the others are free for another rack.
+// A rack's coordinator dies, and the rack is reset without it. When it returns, the other sleds are
+// free to join another rack.
 func TestSledIsBackAfterItsRackWasReset(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -142,13 +143,13 @@ func TestSledIsBackAfterItsRackWasReset(t *testing.T) {
 		mustRequest(t, nc, "muster.join.reset.r1", `{"confirm":"r1","force":true}`).mustDecode(t, &wire.RackWasReset{})
 
 		startSled(t, s.URL(), all[0], one.dir)
-		waitIdentity(t, nc, all[0], "is of the rack that was reset", prepared)
+		waitIdentity(t, nc, all[0], "belongs to the rack that was reset", prepared)
 		mustRequest(t, nc, "muster.join.start.r2", joinBody("172.20.15.22", all[1:]...)).mustDecode(t, &wire.JoinStarted{})
 		waitState(t, nc, "r2", join.AwaitingCompletion)
 	})
 }
 
-// A sled does not start without what it knew, nor twice, nor as another.
+// A sled does not start on a store that is damaged, is in use, or belongs to another sled.
 func TestSledRefusesToStart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -180,12 +181,12 @@ func TestSledRefusesToStart(t *testing.T) {
 			args []string
 			code int
 		}{
-			"no store":         {[]string{"sled", "--part", "p", "--serial", "s"}, 2},
-			"no name":          {[]string{"sled", "--part", "a b", "--serial", "s", "--store", "x"}, 2},
-			"never run":        {[]string{"sled", "unlock", "--part", "p", "--serial", "s", "--store", t.TempDir()}, 2},
-			"unlock, no name":  {[]string{"sled", "unlock", "--part", "p", "--serial", "", "--store", "x"}, 2},
-			"unlock, no time":  {[]string{"sled", "unlock", "--part", "p", "--serial", "s", "--store", "x", "--timeout", "0s"}, 2},
-			"unlock of a half": {[]string{"sled", "unlock", "--part", "913-0000019", "--serial", "2FAKE001", "--store", sled.dir}, 6},
+			"no store":          {[]string{"sled", "--part", "p", "--serial", "s"}, 2},
+			"no name":           {[]string{"sled", "--part", "a b", "--serial", "s", "--store", "x"}, 2},
+			"never run":         {[]string{"sled", "unlock", "--part", "p", "--serial", "s", "--store", t.TempDir()}, 2},
+			"unlock, no name":   {[]string{"sled", "unlock", "--part", "p", "--serial", "", "--store", "x"}, 2},
+			"unlock, no time":   {[]string{"sled", "unlock", "--part", "p", "--serial", "s", "--store", "x", "--timeout", "0s"}, 2},
+			"unlock, cut store": {[]string{"sled", "unlock", "--part", "913-0000019", "--serial", "2FAKE001", "--store", sled.dir}, 6},
 		} {
 			if code := launch(t, append(x.args, "--nats", s.URL())...).waitExit(startLimit); code != x.code {
 				t.Errorf("%s: exit %d, want %d", name, code, x.code)

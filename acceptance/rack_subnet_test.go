@@ -11,7 +11,7 @@ import (
 	"muster/wire"
 )
 
-// subnetOf is a rack's own. That of r1 is the one in joinBody.
+// subnetOf returns a distinct subnet for each rack. That of r1 is the one in joinBody.
 func subnetOf(rack string) string {
 	if rack == "r1" {
 		return "fd00:1122:3344:200::/56"
@@ -20,12 +20,12 @@ func subnetOf(rack string) string {
 	return fmt.Sprintf("fd01:%x:%x:200::/56", sum>>16, sum&0xffff)
 }
 
-// rackBody is joinBody for a rack that stands beside others.
+// rackBody is like joinBody, with the rack's own subnet.
 func rackBody(rack, infraLast string, serials ...string) string {
 	return strings.Replace(joinBody(infraLast, serials...), subnetOf("r1"), subnetOf(rack), 1)
 }
 
-func TestRackSubnet_IsOneRacks(t *testing.T) {
+func TestRackSubnet_BelongsToOneRack(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		f.serve("join")
@@ -57,7 +57,7 @@ func TestRackSubnet_IsOneRacks(t *testing.T) {
 		f.startJoin("other", "172.20.15.22", "d", "e", "f")
 		mustRequest(t, f.nc, "muster.join.start.other", strings.Replace(body, "fd00:1122:3344:200", "FD00:1122:3344:0200", 1)).mustFailWith(t, wire.InvalidRequest)
 
-		// As the first release has left them: without a claim.
+		// The first release stored racks without a subnet claim.
 		racks := openBucket(t, f.nc, wire.BucketRacks)
 		record, _ := racks.value(first)
 		racks.put("elder", record)

@@ -49,7 +49,7 @@ func TestReleased_AppAfterServerUpgrade(t *testing.T) {
 	f.change(f.current, "restart", "v3", "second")
 	f.ship(f.current, "v4", "second")
 	f.change(f.current, "rollback", "v3", "second")
-	f.waitAllWell(f.current)
+	f.waitAllHealthy(f.current)
 }
 
 // A hive and the operator's command are upgraded before the server.
@@ -99,7 +99,7 @@ func (f *mixedFleet) checkReads(c *serverCluster) {
 			f.t.Errorf("muster %s lacks %q:\n%s", command, want, out)
 		}
 	}
-	f.waitAllWell(c)
+	f.waitAllHealthy(c)
 }
 
 // In a mixed cluster, an older node may take over what a newer one has written, and the reverse. One node that

@@ -182,8 +182,8 @@ func (f *mixedFleet) checkHealthyWithNotice(app, notice string) {
 	f.checkStarts(app)
 }
 
-// waitAllWell waits until `muster status` of c's binary finds nothing that needs attention.
-func (f *mixedFleet) waitAllWell(c *serverCluster) {
+// waitAllHealthy waits until `muster status` of c's binary finds nothing that needs attention.
+func (f *mixedFleet) waitAllHealthy(c *serverCluster) {
 	f.t.Helper()
 	for end := time.Now().Add(startLimit); ; <-time.After(time.Second) {
 		if p := c.run("status", "--context", f.operator); p.exitCode == 0 {

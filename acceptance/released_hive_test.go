@@ -9,7 +9,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-// A hive of the first release carries out no config, and the status says that it is too old.
+// A hive of the first release does not run configs, and status reports that it is too old.
 func TestReleased_HiveUnderAConfig(t *testing.T) {
 	t.Parallel()
 	file, s := buildReleased(t, firstRelease), natstest.Start(t)

@@ -14,7 +14,8 @@ import (
 	"muster/wire"
 )
 
-// A server that lacks what is needed gets no write: everybody is told, and once it was upgraded all goes on by itself.
+// Muster writes nothing to a server that is too old, and reports the reason. It recovers unaided
+// once the server is upgraded.
 func TestReleases_TooOldGetsNoWriteUntilItIsUpgraded(t *testing.T) {
 	s := natstest.StartRelease(t, "2.11")
 	p := launch(t, "serve", "--nats", s.URL(), "--http", "127.0.0.1:0")
@@ -43,10 +44,10 @@ func TestReleases_TooOldGetsNoWriteUntilItIsUpgraded(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name := range js.StreamNames(testContext(t)).Name() {
-		t.Errorf("made stream %s", name)
+		t.Errorf("created stream %s", name)
 	}
 	if n := strings.Count(p.err.String(), version); n != 1 {
-		t.Errorf("the log says it %d times: %s", n, p.err)
+		t.Errorf("the error is logged %d times: %s", n, p.err)
 	}
 
 	s.Stop()
@@ -56,8 +57,9 @@ func TestReleases_TooOldGetsNoWriteUntilItIsUpgraded(t *testing.T) {
 	mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
 }
 
-// The released program made its buckets on an old server, which left out what it did not know.
-func TestReleases_BucketsOfAnOldServerNameWhatMendsThem(t *testing.T) {
+// A release created its buckets on an old server, which dropped the settings that it did not
+// support.
+func TestReleases_ReadyzNamesTheRepairForBucketsOfAnOldServer(t *testing.T) {
 	s := natstest.StartRelease(t, "2.11")
 	nc := natstest.Connect(t, s.URL())
 	js, err := jetstream.New(nc)
@@ -82,10 +84,10 @@ func TestReleases_BucketsOfAnOldServerNameWhatMendsThem(t *testing.T) {
 	s.Stop()
 	s.Become("2.15")
 	s.Up()
-	const mend = "nats stream edit KV_muster_wanted --allow-batch"
+	const repair = "nats stream edit KV_muster_wanted --allow-batch"
 	natstest.Eventually(t, startLimit, "/readyz names the command", func() bool {
 		_, body := p.get("/readyz")
-		return strings.Contains(body, mend) && !strings.Contains(body, wire.ServerTooOld)
+		return strings.Contains(body, repair) && !strings.Contains(body, wire.ServerTooOld)
 	})
 	for _, c := range runtime.Topology(builtin.Values(), 1) { // as the commands do
 		if _, err := js.UpdateStream(testContext(t), c); err != nil {

@@ -229,7 +229,7 @@ func TestReleased_FunctionTimers(t *testing.T) {
 	}
 	for _, c := range []*serverCluster{f.old, f.current} {
 		f.command(c, "bank", "view", "a")
-		f.waitAllWell(c)
+		f.waitAllHealthy(c)
 	}
 }
 
@@ -246,7 +246,7 @@ func TestReleased_ClusterUpgrade(t *testing.T) {
 		f.old.stop(i, syscall.SIGTERM)
 		changes.waitMore(t, 20)
 		f.current.start(i)
-		f.current.waitWhole(f.operator)
+		f.current.waitReplicated(f.operator)
 		natstest.Eventually(t, clusterLimit, "status names the release while a node runs it", func() bool {
 			out, _ := runQuietly("status", "-o", "json", "--context", f.operator)
 			return strings.Contains(out, thirdRelease) == (i < 2)

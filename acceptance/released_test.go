@@ -27,7 +27,7 @@ import (
 // The released commits. Programs written against them, and the data they stored, keep working.
 const firstRelease, secondRelease, thirdRelease = "81a68dc", "a13c4cc", "acf60c8"
 
-// eachRelease runs a test with the program of each release.
+// eachRelease runs a test with the binary of each release.
 func eachRelease(t *testing.T, test func(t *testing.T, release, file string)) {
 	t.Parallel()
 	for _, release := range []string{firstRelease, secondRelease, thirdRelease} {
@@ -61,10 +61,10 @@ func buildReleased(t *testing.T, release string) string {
 	return filepath.Join(out, "muster")
 }
 
-// addedSince takes out the members that replies have got since.
+// addedSince matches the reply fields that were added after the releases.
 var addedSince = strings.NewReplacer(`,"observed_at":null,"restarts":0,"since":null`, "")
 
-// launchReleased starts the program of a release.
+// launchReleased starts the binary of a release.
 func launchReleased(t *testing.T, file string, args ...string) *program {
 	t.Helper()
 	p := newProgram(t, args...)
@@ -73,8 +73,8 @@ func launchReleased(t *testing.T, file string, args ...string) *program {
 	return p
 }
 
-// TestReleased_Stored has a release store something of every kind, and holds what the present program says of it
-// against what that release said.
+// TestReleased_Stored has a release store every kind of record, and compares the current binary's
+// replies with those of the release.
 func TestReleased_Stored(t *testing.T) { eachRelease(t, releasedStored) }
 
 func releasedStored(t *testing.T, _, file string) {
@@ -101,12 +101,13 @@ func releasedStored(t *testing.T, _, file string) {
 	openBucket(t, nc, wire.BucketWanted).put("h3", `{"note":{"by":"hand"},"agents":{"a":{"state":"up","color":[1,2.50]}}}`)
 	waitState(t, nc, "r1", join.AwaitingCompletion)
 	mustRequest(t, nc, "muster.join.complete.r1", "").mustSucceed(t)
-	mustRequest(t, nc, "muster.join.start.r2", rackBody("r2", "172.20.15.22", "2FAKE900", "2FAKE901", "2FAKE902")).mustSucceed(t) // nobody comes
+	mustRequest(t, nc, "muster.join.start.r2", rackBody("r2", "172.20.15.22", "2FAKE900", "2FAKE901", "2FAKE902")).mustSucceed(t) // these sleds never start
 
-	// Moving parts, such as ages, are taken out, and so is the hive of the trigger. A service's revision moves once its answer is stored.
+	// Ages and the trigger's hive are masked. So is a service's revision, which changes once its
+	// answer is stored.
 	moving := regexp.MustCompile(`"(age_ms|observed_at|reported_at)":("[^"]*"|[0-9]+)`)
 	revisions, ofTrigger := regexp.MustCompile(`"revision":[0-9]+`), regexp.MustCompile(`,\{"hive":"h4"[^}]*\}`)
-	say := func() (all []string) {
+	readAll := func() (all []string) {
 		for _, subject := range []string{
 			"declare.view.h1", "declare.view.h2", "declare.view.h3", "declare.list", "declare.status.h1", "join.status.r1", "join.network.r1",
 			"join.operation.r1", "join.complete.r1", "join.network.r2", "join.racks", "resolve.lookup.fixed", "resolve.lookup.leased",
@@ -114,21 +115,21 @@ func releasedStored(t *testing.T, _, file string) {
 		} {
 			a := mustRequest(t, nc, "muster."+subject, "")
 			a.mustSucceed(t)
-			said := moving.ReplaceAllString(addedSince.Replace(string(a.raw)), `"$1":0`)
+			replyText := moving.ReplaceAllString(addedSince.Replace(string(a.raw)), `"$1":0`)
 			if strings.HasPrefix(subject, "resolve.") {
-				said = revisions.ReplaceAllString(said, `"revision":0`)
+				replyText = revisions.ReplaceAllString(replyText, `"revision":0`)
 			}
-			all = append(all, subject+" "+ofTrigger.ReplaceAllString(said, ""))
+			all = append(all, subject+" "+ofTrigger.ReplaceAllString(replyText, ""))
 		}
 		return all
 	}
-	natstest.Eventually(t, startLimit, "all services are resolved", func() bool { return !strings.Contains(strings.Join(say(), ""), `"status":"stale"`) })
-	before := say()
+	natstest.Eventually(t, startLimit, "all services are resolved", func() bool { return !strings.Contains(strings.Join(readAll(), ""), `"status":"stale"`) })
+	before := readAll()
 	old.signal(syscall.SIGTERM)
 	if code := old.waitExit(startLimit); code != 0 {
-		t.Errorf("the released program ends with %d", code)
+		t.Errorf("the released binary exited with %d", code)
 	}
-	trigger := nats.NewMsg(wire.TriggerSubject(wire.Declare, "set", "h4", "a")) // waits in the queue for who comes
+	trigger := nats.NewMsg(wire.TriggerSubject(wire.Declare, "set", "h4", "a")) // stays queued for the next replica
 	trigger.Data = []byte(stateBody("up"))
 	for name, value := range map[string]string{"specversion": "1.0", "id": "1", "source": "/released", "type": "t"} {
 		trigger.Header["ce-"+name] = []string{value}
@@ -147,13 +148,13 @@ func releasedStored(t *testing.T, _, file string) {
 	had := events.CachedInfo().State.LastSeq
 
 	serveProcess(t, s.url)
-	after := say()
-	for end := time.Now().Add(startLimit); !slices.Equal(before, after) && time.Now().Before(end); after = say() {
+	after := readAll()
+	for end := time.Now().Add(startLimit); !slices.Equal(before, after) && time.Now().Before(end); after = readAll() {
 		<-time.After(100 * time.Millisecond)
 	}
 	for i := range before {
 		if before[i] != after[i] {
-			t.Errorf("the release said\n%s\nand now it is\n%s", before[i], after[i])
+			t.Errorf("the release replied\n%s\nbut the current binary replies\n%s", before[i], after[i])
 		}
 	}
 	again := mustRequest(t, nc, "muster.declare.set.h1.d", stateBody("offline"), wire.HeaderRequestID, "kept").mustSucceed(t)
@@ -174,7 +175,7 @@ func releasedStored(t *testing.T, _, file string) {
 	mustRequest(t, nc, "muster.declare.set.h3.b", stateBody("up")).mustSucceed(t)
 	value, _ := openBucket(t, nc, wire.BucketWanted).value("h3")
 	if !strings.Contains(value, `"note":{"by":"hand"}`) || !strings.Contains(value, `"color":[1,2.50]`) {
-		t.Errorf("what was put by hand is gone: %s", value)
+		t.Errorf("a directly written value is gone: %s", value)
 	}
 	var info *jetstream.StreamInfo
 	natstest.Eventually(t, startLimit, "there are new events", func() bool {
@@ -186,7 +187,7 @@ func releasedStored(t *testing.T, _, file string) {
 	}
 }
 
-// TestReleased_Beside has replicas, hives, sleds and callers of a release work beside those of today.
+// TestReleased_Beside runs replicas, hives, sleds and callers of a release beside current ones.
 func TestReleased_Beside(t *testing.T) { eachRelease(t, releasedBeside) }
 
 func releasedBeside(t *testing.T, release, file string) {
@@ -220,11 +221,11 @@ func releasedBeside(t *testing.T, release, file string) {
 			}
 		}
 	}
-	for i := range 8 { // a destroyed one, created by a replica of either
+	for i := range 8 { // recreate destroyed agents through either replica
 		mustRequest(t, nc, fmt.Sprintf("muster.declare.create.h%d.a%d", 1+i%2, i), stateBody("up")).mustSucceed(t)
 	}
 
-	// A rack of sleds of both, one of either kind the first peer.
+	// Join racks with sleds of both versions, with either version as the first peer.
 	for n, first := range []bool{true, false} {
 		var sleds []string
 		for i := range 3 {
@@ -243,11 +244,11 @@ func releasedBeside(t *testing.T, release, file string) {
 		mustRequest(t, nc, "muster.join.complete."+rack, "").mustSucceed(t)
 	}
 
-	// Its own caller, with its exit codes.
+	// The release's `muster call` keeps its exit codes.
 	for _, c := range []struct {
-		args []string
-		code int
-		says string
+		args   []string
+		code   int
+		prints string
 	}{
 		{[]string{"declare.set.h5.a", stateBody("destroyed")}, 0, `"state":"destroyed"`},
 		{[]string{"declare.set.h5.a", stateBody("up")}, 3, `"AgentDestroyed"`},
@@ -256,13 +257,14 @@ func releasedBeside(t *testing.T, release, file string) {
 	} {
 		for range 4 { // whichever replica answers
 			p := launchReleased(t, file, append([]string{"call", "--nats", s.url}, c.args...)...)
-			if code := p.waitExit(startLimit); code != c.code || !strings.Contains(p.out.String()+p.err.String(), c.says) {
+			if code := p.waitExit(startLimit); code != c.code || !strings.Contains(p.out.String()+p.err.String(), c.prints) {
 				t.Errorf("call %q: exit %d, want %d: %s%s", c.args, code, c.code, p.out, p.err)
 			}
 		}
 	}
 
-	// With two of today's, one of them gets the changes, and nothing is lost when the older one stops.
+	// One of two current replicas becomes the preferred writer, and nothing is lost when the older
+	// one stops.
 	changes := startWriteLoad(t, s.url)
 	waitBusiest(t, []*program{old, today, serveProcess(t, s.url)})
 	old.signal(syscall.SIGTERM)
@@ -273,7 +275,7 @@ func releasedBeside(t *testing.T, release, file string) {
 	changes.check()
 }
 
-// TestReleased_Users has today's processes work as users that a release has made.
+// TestReleased_Users runs current processes as users that a release has generated.
 func TestReleased_Users(t *testing.T) { eachRelease(t, releasedUsers) }
 
 func releasedUsers(t *testing.T, release, file string) {
@@ -291,7 +293,7 @@ func releasedUsers(t *testing.T, release, file string) {
 	}
 	s.Node = natstest.StartConfig(t, conf)
 	start := func(user string, args ...string) *program {
-		return launchReleased(t, musterBinary(), s.argsAs(user, append(args, "--http", "127.0.0.1:0")...)...) // it may be refused something
+		return launchReleased(t, musterBinary(), s.argsAs(user, append(args, "--http", "127.0.0.1:0")...)...) // permissions violations are allowed
 	}
 	replicas, edges := []*program{start("function.all", "serve"), start("function.all", "serve")}, []*program{start("hive.h1", "hive", "--name", "h1")}
 	for _, serial := range serials(3) {
@@ -343,12 +345,12 @@ func releasedUsers(t *testing.T, release, file string) {
 			return status == 200 && strings.Contains(body, "run muster perms again")
 		})
 		if p.signal(syscall.SIGTERM); p.waitExit(startLimit) != 0 {
-			t.Error("a replica does not stop in order")
+			t.Error("a replica did not stop gracefully")
 		}
 	}
 }
 
-// hiveSynced is as much of declare.status as counts here.
+// hiveSynced is the part of the declare.status reply that these tests read.
 type hiveSynced struct {
 	InSync bool `json:"in_sync"`
 }

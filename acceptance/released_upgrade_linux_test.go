@@ -135,7 +135,7 @@ func hiveStoreKeepsRunningAgents(t *testing.T, f releasedFleet) {
 	h.waitServing("")
 }
 
-// A hive of the second release would stop its working process and start a program that is not there.
+// A hive of the second release would stop its working process and start a missing program.
 func TestReleased_HiveGetsNoAppWithFiles(t *testing.T) {
 	f := startReleasedFleet(t, secondRelease)
 	terminate(f.replica)

@@ -9,12 +9,12 @@ import (
 	"muster/runtime/natstest"
 )
 
-// TestAlerts_AskForWhatAReplicaTells holds the metrics and states in the alert rules and the dashboard to /metrics.
-func TestAlerts_AskForWhatAReplicaTells(t *testing.T) {
+// Every metric and state in the alert rules and the dashboard exists in /metrics.
+func TestAlerts_UseExportedMetrics(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		p := serveProcess(t, s.URL())
-		tells := func(begin string, there bool) {
+		waitMetric := func(begin string, there bool) {
 			t.Helper()
 			natstest.Eventually(t, startLimit, "/metrics to gain or lose "+begin, func() bool {
 				_, metrics := p.get("/metrics")
@@ -35,19 +35,19 @@ func TestAlerts_AskForWhatAReplicaTells(t *testing.T) {
 					if state != "" {
 						state = `{state="` + state + `"}`
 					}
-					tells(m[1]+state, true)
+					waitMetric(m[1]+state, true)
 				}
 			}
 		}
-		tells("muster_ready 1", true)
-		tells("muster_dead_triggers 0", true)
+		waitMetric("muster_ready 1", true)
+		waitMetric("muster_dead_triggers 0", true)
 		if _, err := natstest.Connect(t, s.URL()).Request("muster.trigger.declare.set.h1.web", []byte("no event"), startLimit); err != nil {
 			t.Fatal(err)
 		}
-		tells("muster_dead_triggers 1", true)
+		waitMetric("muster_dead_triggers 1", true)
 		s.Stop()
-		tells("muster_ready 0", true)
-		tells("muster_dead_triggers", false)
-		tells("muster_hives", false)
+		waitMetric("muster_ready 0", true)
+		waitMetric("muster_dead_triggers", false)
+		waitMetric("muster_hives", false)
 	})
 }

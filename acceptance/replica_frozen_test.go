@@ -16,22 +16,22 @@ import (
 	"muster/wire"
 )
 
-// A request whose caller gave up while its replica was frozen is not carried out when that goes on: other replicas have
-// acknowledged newer ones since.
-func TestFrozenReplica_WhatNobodyWaitsForChangesNothing(t *testing.T) {
+// A request that timed out while its replica was frozen is not applied when the replica resumes,
+// because other replicas have acknowledged newer changes since.
+func TestFrozenReplica_ExpiredRequestsChangeNothing(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	frozen := serveProcess(t, s.URL(), "declare")
 	other := startReplica(t, s.URL(), "other")
 	nc := natstest.Connect(t, s.URL())
 
-	requests := map[string][]string{ // by hive, what is sent beside the body
+	requests := map[string][]string{ // headers by hive
 		"said":    {wire.HeaderTimeout, "300ms"},
-		"silent":  nil, // as by nats req
+		"silent":  nil, // as sent by nats req
 		"with-id": {wire.HeaderTimeout, "300ms", wire.HeaderRequestID, "once"},
 	}
 	for hive := range requests {
-		mustRequest(t, nc, "muster.declare.set."+hive+".a", stateBody("up")).mustSucceed(t) // so that it has a guess
+		mustRequest(t, nc, "muster.declare.set."+hive+".a", stateBody("up")).mustSucceed(t) // so that the replica caches the record
 	}
 	const applied = "muster.declare.set.applied.a"
 	mustRequest(t, nc, applied, stateBody("up"), wire.HeaderRequestID, "applied").mustSucceed(t)
@@ -68,17 +68,18 @@ func TestFrozenReplica_WhatNobodyWaitsForChangesNothing(t *testing.T) {
 	}
 }
 
-// wantUntouched has the replica that went on change another agent of the hive: what came to it before is done then.
+// wantUntouched has the resumed replica change another agent of the hive, which proves that it has
+// handled the earlier requests.
 func wantUntouched(t *testing.T, nc *nats.Conn, hive string, last uint64) {
 	t.Helper()
 	var after wire.Declaration
-	natstest.Eventually(t, startLimit, "the replica that was frozen serves again", func() bool {
+	natstest.Eventually(t, startLimit, "the resumed replica serves again", func() bool {
 		a, err := tryRequest(nc, time.Second, "muster.declare.set."+hive+".b", stateBody("up"))
 		after = a.decl
 		return err == nil && a.failure == nil
 	})
 	if got := after.Agents["a"].State; got != "up" {
-		t.Errorf("%s: the agent is %s, by a request that nobody waits for", hive, got)
+		t.Errorf("%s: an expired request set the agent to %s", hive, got)
 	}
 	history, err := wantedBucket(t, nc).kv.History(testContext(t), hive)
 	if err != nil {
@@ -86,7 +87,7 @@ func wantUntouched(t *testing.T, nc *nats.Conn, hive string, last uint64) {
 	}
 	for _, r := range history {
 		if r.Revision() > last && r.Revision() != after.Revision {
-			t.Errorf("%s: after the last acknowledged change somebody stored %s", hive, r.Value())
+			t.Errorf("%s: %s was stored after the last acknowledged change", hive, r.Value())
 		}
 	}
 }

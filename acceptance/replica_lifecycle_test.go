@@ -25,7 +25,7 @@ func TestServeBeforeItsServer(t *testing.T) {
 			return live == 200 && ready == 503 && strings.Contains(body, "not connected")
 		})
 		if strings.Contains(p.out.String(), "ready") {
-			t.Error("said to be ready without a server")
+			t.Error("the replica is ready without a server")
 		}
 		s.Up()
 		p.waitReady()
@@ -38,7 +38,7 @@ func TestServeBeforeItsServer(t *testing.T) {
 		mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
 		id := micro(t, nc, "$SRV.PING.muster-declare").ID
 
-		s.Stop() // and later goes away, and comes back
+		s.Stop() // the server later stops and restarts
 		natstest.Eventually(t, startLimit, "the process is not ready", func() bool {
 			status, _ := p.get("/readyz")
 			return status == 503
@@ -48,7 +48,7 @@ func TestServeBeforeItsServer(t *testing.T) {
 			status, _ := p.get("/readyz")
 			return status == 200
 		})
-		natstest.Eventually(t, startLimit, "it answers again", func() bool { return succeeds(nc, "muster.declare.set.h1.b", stateBody("up")) })
+		natstest.Eventually(t, startLimit, "the replica replies again", func() bool { return succeeds(nc, "muster.declare.set.h1.b", stateBody("up")) })
 		if d := mustRequest(t, nc, "muster.declare.view.h1", "").mustSucceed(t); len(d.Agents) != 2 {
 			t.Errorf("agents %v, want a and b", d.Agents)
 		}
@@ -90,7 +90,7 @@ func TestServeWithoutJetStreamAtFirst(t *testing.T) {
 		s.DisableJetStream()
 		p := launch(t, "serve", "--nats", s.URL(), "--http", "127.0.0.1:0")
 		nc := natstest.Connect(t, s.URL())
-		natstest.Eventually(t, startLimit, "it answers", func() bool {
+		natstest.Eventually(t, startLimit, "the replica replies", func() bool {
 			_, err := tryRequest(nc, time.Second, "muster.declare.view.h1", "")
 			return err == nil
 		})
@@ -119,7 +119,7 @@ func TestBucketWithOtherSettings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// As `nats kv add muster_wanted --history 5 --ttl 1h` makes it.
+		// The settings are those of `nats kv add muster_wanted --history 5 --ttl 1h`.
 		if _, err := js.CreateKeyValue(testContext(t), jetstream.KeyValueConfig{Bucket: "muster_wanted", History: 5, TTL: time.Hour}); err != nil {
 			t.Fatal(err)
 		}
@@ -134,9 +134,9 @@ func TestBucketWithOtherSettings(t *testing.T) {
 			t.Errorf("the bucket was changed from %+v to %+v", before, after)
 		}
 		if strings.Contains(p.out.String(), "ready") {
-			t.Error("said to be ready")
+			t.Error("the replica is ready")
 		}
-		if err := js.DeleteKeyValue(testContext(t), "muster_wanted"); err != nil { // the operator makes room
+		if err := js.DeleteKeyValue(testContext(t), "muster_wanted"); err != nil { // the operator deletes the bucket
 			t.Fatal(err)
 		}
 		p.signal(syscall.SIGTERM)
@@ -148,8 +148,9 @@ func TestBucketWithOtherSettings(t *testing.T) {
 	})
 }
 
-// What an operator may choose is no difference: more replicas, limits, a description, placement.
-func TestBucketOfAnOperatorsMaking(t *testing.T) {
+// Readiness accepts the settings that an operator may choose: more replicas, limits, a description
+// and placement.
+func TestBucketCreatedByAnOperator(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		nc := natstest.Connect(t, s.URL())
@@ -183,26 +184,26 @@ func TestForeignStreamCapturesRequests(t *testing.T) {
 				t.Fatal(err)
 			}
 			if status, body := p.get("/readyz"); status != 503 || !strings.Contains(body, "EAVESDROP") {
-				t.Errorf("a stream on %s: /readyz says %d %s", subject, status, body)
+				t.Errorf("a stream on %s: /readyz returns %d %s", subject, status, body)
 			}
 			if err := js.DeleteStream(testContext(t), "EAVESDROP"); err != nil {
 				t.Fatal(err)
 			}
 			if status, body := p.get("/readyz"); status != 200 {
-				t.Errorf("without it: /readyz says %d %s", status, body)
+				t.Errorf("without the stream: /readyz returns %d %s", status, body)
 			}
 		}
 		if _, err := js.CreateStream(testContext(t), jetstream.StreamConfig{Name: "INNOCENT", Subjects: []string{"muster.event.>", "other.declare.>"}}); err != nil {
 			t.Fatal(err)
 		}
 		if status, body := p.get("/readyz"); status != 200 {
-			t.Errorf("with a stream on other subjects: /readyz says %d %s", status, body)
+			t.Errorf("with a stream on other subjects: /readyz returns %d %s", status, body)
 		}
 	})
 }
 
 // A replica whose connection hangs cannot drain. SIGTERM still ends it within the documented time.
-func TestSigtermWithADeadLine(t *testing.T) {
+func TestSigtermWithAHungConnection(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		line := natstest.StartProxy(t, s.URL())
@@ -241,7 +242,7 @@ func TestSigtermBeforeReady(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		for _, args := range [][]string{{"serve", "--http", "127.0.0.1:0"}, {"hive", "--name", "h1"}} {
 			p := launch(t, append(args, "--nats", natstest.Reserve(t).URL())...)
-			natstest.Eventually(t, startLimit, "the process says something", func() bool { return p.err.String() != "" })
+			natstest.Eventually(t, startLimit, "the process logs something", func() bool { return p.err.String() != "" })
 			p.signal(syscall.SIGTERM)
 			if code := p.waitExit(5 * time.Second); code != 0 {
 				t.Errorf("%v: exit code %d", args, code)
@@ -250,7 +251,7 @@ func TestSigtermBeforeReady(t *testing.T) {
 	})
 }
 
-// A start that can never work ends by itself and says why.
+// A start that can never succeed exits with the reason.
 func TestServeCannotListen(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -262,7 +263,7 @@ func TestServeCannotListen(t *testing.T) {
 	})
 }
 
-// What a killed or lost replica leaves behind on the server is nothing for long: no consumers of its own.
+// The consumers of a killed or disconnected replica expire soon.
 func TestNoConsumersLeftBehind(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -271,12 +272,12 @@ func TestNoConsumersLeftBehind(t *testing.T) {
 		r := startReplica(t, s.URL(), "declare")
 		mustRequest(t, nc, "muster.declare.set.h1.a", stateBody("up")).mustSucceed(t)
 		most := 0
-		for range 5 { // each reconnect starts afresh what follows the bucket
+		for range 5 { // each reconnect creates a new watcher
 			natstest.Eventually(t, startLimit, "views are answered", func() bool {
 				a, err := tryRequest(nc, time.Second, "muster.declare.view.h1", "")
 				return err == nil && a.failure == nil
 			})
-			natstest.Eventually(t, startLimit, "something follows the bucket", func() bool {
+			natstest.Eventually(t, startLimit, "a consumer watches the bucket", func() bool {
 				_, err := tryRequest(nc, time.Second, "muster.declare.view.h1", "")
 				return err == nil && kv() > 0
 			})
@@ -286,7 +287,7 @@ func TestNoConsumersLeftBehind(t *testing.T) {
 		}
 		r.stop()
 		natstest.Eventually(t, startLimit, "its consumers are gone", func() bool { return kv() == 0 })
-		// Several servers remember a consumer through a restart, until nobody has listened to it for ten seconds.
+		// A cluster keeps a consumer across a restart, until it has been inactive for ten seconds.
 		if most > 2 && natstest.Copies(s.URL(), 1) == 1 {
 			t.Errorf("%d consumers at once", most)
 		}

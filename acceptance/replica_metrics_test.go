@@ -11,7 +11,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-func TestSeriesStayFew(t *testing.T) {
+func TestSeriesAreBounded(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		p := serveProcess(t, s.URL())
@@ -37,7 +37,7 @@ func TestSeriesStayFew(t *testing.T) {
 				got.mustFailWith(t, "HiveNotDeclared")
 			}
 		}
-		for i, got := range requestConcurrently(t, nc, 500, func(i int) request { // each wrong in a way of its own
+		for i, got := range requestConcurrently(t, nc, 500, func(i int) request { // each is invalid in a different way
 			return request{
 				fmt.Sprintf("muster.declare.set.userhive-%d.useragent-%d", i, i), fmt.Sprintf(`{"usermember-%d":%d}`, i, i),
 				[]string{"Muster-Request-Id", fmt.Sprintf("userid-%d", i)},
@@ -57,14 +57,14 @@ func TestSeriesStayFew(t *testing.T) {
 		}
 		for name := range after {
 			if strings.Contains(name, "user") {
-				t.Errorf("a label holds what users made: %s", name)
+				t.Errorf("a label holds user input: %s", name)
 			}
 		}
 		t.Logf("%d series, were %d", len(after), len(before))
 	})
 }
 
-// series are the lines of /metrics: names with labels to values.
+// series returns the values of /metrics, by name with labels.
 func series(t *testing.T, p *program) map[string]string {
 	t.Helper()
 	status, body := p.get("/metrics")
@@ -78,14 +78,14 @@ func series(t *testing.T, p *program) map[string]string {
 		}
 		name, value, ok := strings.Cut(strings.TrimSpace(line), " ")
 		if !ok {
-			t.Errorf("a line that is no sample: %q", line)
+			t.Errorf("a line is not a sample: %q", line)
 		}
 		found[name] = value
 	}
 	return found
 }
 
-// Zero from the start: each op's totals, and each error code that the op can give.
+// Each op's totals, and a series for each of its error codes, are zero from the start.
 func TestSeriesExistFromTheStart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -111,7 +111,7 @@ func TestSeriesExistFromTheStart(t *testing.T) {
 			`muster_requests_total{function="declare",op="set"}`:                                     "1",
 			`muster_requests_in_flight{function="declare",op="set"}`:                                 "0",
 		} {
-			// Some are counted behind the answer.
+			// Some metrics are updated after the reply.
 			natstest.Eventually(t, startLimit, name+" is "+want, func() bool { return series(t, p)[name] == want })
 		}
 	})
@@ -154,7 +154,7 @@ func TestNoReply(t *testing.T) {
 			}
 			return counted == len(sent)
 		})
-		mustRequest(t, nc, "muster.declare.set.h2.a", stateBody("up")).mustSucceed(t) // whatever was behind them is done
+		mustRequest(t, nc, "muster.declare.set.h2.a", stateBody("up")).mustSucceed(t) // the earlier requests have then been handled
 		if after, at := kv.value("h1"); after != before || at != rev {
 			t.Errorf("applied without a reply subject: %s at %d", after, at)
 		}

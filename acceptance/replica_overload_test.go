@@ -69,7 +69,8 @@ func relay(to, from net.Conn, delay *atomic.Int64) {
 	}
 }
 
-// A server that answers late is overloaded, not away: requests succeed more slowly, and the replica stays ready.
+// A server that replies late is overloaded, not down. Requests succeed more slowly, and the replica
+// stays ready.
 func TestOverload_SlowsAnswersDown(t *testing.T) {
 	for _, delays := range [][]time.Duration{
 		{700 * time.Millisecond},

@@ -26,7 +26,7 @@ type writeLoad struct {
 	stop       atomic.Bool
 	waitLong   atomic.Bool // use a long timeout, so that a slow reply does not count as lost
 	done       sync.WaitGroup
-	lost       atomic.Int64         // answers
+	lost       atomic.Int64         // requests without a reply
 	duplicates atomic.Int64         // requests that got two replies
 	last       [4]map[string]string // what was acknowledged last, by hive and agent
 }
@@ -81,7 +81,7 @@ func (c *writeLoad) end() {
 	c.done.Wait()
 }
 
-// check ends it, and looks at what is stored.
+// check stops the load and verifies the stored records.
 func (c *writeLoad) check() {
 	c.t.Helper()
 	c.end()
@@ -124,7 +124,7 @@ func waitBusiest(t *testing.T, replicas []*program) int {
 			before[i] = setRequestCount(t, p)
 		}
 		all, most := 0, 0
-		for looks := 0; all <= 30 && looks < 20; looks++ {
+		for polls := 0; all <= 30 && polls < 20; polls++ {
 			<-time.After(time.Second)
 			all = 0
 			for i, p := range replicas {
@@ -170,7 +170,7 @@ func TestReplicas_OneGetsTheChanges(t *testing.T) {
 		replicas[i].signal(syscall.SIGTERM)
 		waitBusiest(t, others(i))
 		if n := c.lost.Load() - lost; n > 0 {
-			t.Errorf("%d answers were lost by a replica that was told to stop", n)
+			t.Errorf("%d replies were lost during a graceful stop", n)
 		}
 		c.waitLong.Store(false)
 		serve(i)
@@ -181,7 +181,8 @@ func TestReplicas_OneGetsTheChanges(t *testing.T) {
 		serve(i)
 
 		i = waitBusiest(t, replicas)
-		// The line is restored before the replica reconnects: a stalled handshake would stop fake time.
+		// The connection is restored before the replica reconnects, because a stalled handshake
+		// would stop fake time.
 		lines[i].Blackhole(true)
 		natstest.Eventually(t, promisedLimit(2*time.Second), "another replica takes over", func() bool { return preferredWriters(others(i)) > 0 })
 		<-time.After(time.Second)
@@ -191,8 +192,8 @@ func TestReplicas_OneGetsTheChanges(t *testing.T) {
 	})
 }
 
-// The busiest replica is cut off and hears of no other, so that two think that they are it. When it is back, one gives way. In a cluster
-// each replica has a server of its own.
+// The preferred writer is partitioned and receives no heartbeats, so there are two preferred
+// writers. After the partition, one steps down. In a cluster each replica has its own server.
 func TestReplicas_CutOffAndBack(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -207,24 +208,25 @@ func TestReplicas_CutOffAndBack(t *testing.T) {
 		i := waitBusiest(t, replicas)
 		lines[i].Cut()
 		waitBusiest(t, slices.Delete(slices.Clone(replicas), i, i+1))
-		natstest.Eventually(t, startLimit, "two think that they are it", func() bool { return preferredWriters(replicas) == 2 })
+		natstest.Eventually(t, startLimit, "there are two preferred writers", func() bool { return preferredWriters(replicas) == 2 })
 		lines[i].Heal()
-		natstest.Eventually(t, startLimit, "one gives way", func() bool { return preferredWriters(replicas) == 1 })
+		natstest.Eventually(t, startLimit, "one preferred writer steps down", func() bool { return preferredWriters(replicas) == 1 })
 		waitBusiest(t, replicas)
 		c.check()
 	})
 }
 
-// Replicas whose users were made by an older release not permitted to exchange heartbeats. They are ready, serve as before, and say it.
+// Users from an older release may not exchange heartbeats. Their replicas are ready, serve
+// requests, and log the missing permission.
 func TestReplicas_WithUsersOfAnOlderRelease(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		full := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
 		full.generateUsers("conf", "function:declare")
 		p := full.userPermissions()["function.declare"]
-		const signs = "muster.declare._signs"
-		older := permissions{publish: without(p.publish, signs), subscribe: without(p.subscribe, signs)}
+		const heartbeats = "muster.declare._signs"
+		older := permissions{publish: without(p.publish, heartbeats), subscribe: without(p.subscribe, heartbeats)}
 		if len(older.publish) == len(p.publish) || len(older.subscribe) == len(p.subscribe) {
-			t.Fatalf("%s is not permitted today: %+v", signs, p)
+			t.Fatalf("the generated user lacks %s: %+v", heartbeats, p)
 		}
 		s := serverWithUsers(t, userConfig("function.declare", older, true)+`{user: "caller", password: "less"}`)
 		url := func(user string) string { return strings.Replace(s.URL(), "nats://", "nats://"+user+":less@", 1) }
@@ -237,7 +239,7 @@ func TestReplicas_WithUsersOfAnOlderRelease(t *testing.T) {
 			mustRequest(t, nc, fmt.Sprintf("muster.declare.set.h1.a%d", i), stateBody("up")).mustSucceed(t)
 		}
 		for _, r := range replicas {
-			natstest.Eventually(t, startLimit, "ready, and said once", func() bool {
+			natstest.Eventually(t, startLimit, "the replica is ready, and has logged the missing permission once", func() bool {
 				status, _ := r.get("/readyz")
 				return status == 200 && strings.Count(r.err.String(), "not permitted to exchange heartbeats") == 1
 			})

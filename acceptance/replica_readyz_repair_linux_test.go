@@ -15,11 +15,11 @@ import (
 	"muster/runtime/natstest"
 )
 
-// TestReadyz_NamesWhatMendsSettings: whatever an operator has done to a bucket or stream, the command that /readyz names, typed as it
-// stands, or the steps of the manual, make all as it was, and each change is a revision again.
-func TestReadyz_NamesWhatMendsSettings(t *testing.T) {
+// After an operator changes a bucket or stream, the command that /readyz names, or the steps in the
+// manual, restore its settings. Each change is then a revision again.
+func TestReadyz_NamesTheRepairCommand(t *testing.T) {
 	t.Parallel()
-	s := natstest.StartOne(t) // settings do not depend on copies
+	s := natstest.StartOne(t) // settings do not depend on the replica count
 	p := launch(t, "serve", "--nats", s.URL(), "--http", "127.0.0.1:0")
 	p.waitReady()
 	nc := natstest.Connect(t, s.URL())
@@ -32,7 +32,7 @@ func TestReadyz_NamesWhatMendsSettings(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := s.CachedInfo().Config
-		c.Metadata, c.Compression, c.Description = nil, 0, "" // no matter
+		c.Metadata, c.Compression, c.Description = nil, 0, "" // irrelevant settings
 		return c
 	}
 	edit := func(change func(*jetstream.StreamConfig)) func(string) {
@@ -55,49 +55,49 @@ func TestReadyz_NamesWhatMendsSettings(t *testing.T) {
 	manual = manual[len(manual)-4:]
 	for _, c := range []struct {
 		name, stream string
-		spoil        func(stream string)
-		anew         bool // it cannot be edited
+		damage       func(stream string)
+		recreate     bool // the stream cannot be edited
 	}{
-		{name: "kv edit", stream: "KV_muster_wanted", spoil: types("nats kv edit muster_wanted --compress --marker-ttl 1s")},
-		{name: "kv edit with an age", stream: "KV_muster_services", spoil: types("nats kv edit muster_services --history 10 --ttl 1h --marker-ttl 1s")},
-		{name: "kv edit of leases", stream: "KV_muster_backends", spoil: types("nats kv edit muster_backends --history 5")},
-		{name: "kv edit of reports", stream: "KV_muster_reported", spoil: types("nats kv edit muster_reported --marker-ttl 1s")},
-		{name: "kv add", stream: "KV_muster_wanted", spoil: types("nats kv rm muster_wanted --force", "nats kv add muster_wanted")},
-		{name: "no acks", stream: "KV_muster_wanted", spoil: edit(func(c *jetstream.StreamConfig) { c.NoAck = true })},
-		{name: "full keys", stream: "KV_muster_wanted", spoil: edit(func(c *jetstream.StreamConfig) { c.DiscardNewPerSubject = true })},
-		{name: "interest", stream: "KV_muster_wanted", spoil: edit(func(c *jetstream.StreamConfig) { c.Retention = jetstream.InterestPolicy })},
-		{name: "other subjects", stream: "KV_muster_wanted", spoil: edit(func(c *jetstream.StreamConfig) {
+		{name: "kv edit", stream: "KV_muster_wanted", damage: types("nats kv edit muster_wanted --compress --marker-ttl 1s")},
+		{name: "kv edit with an age", stream: "KV_muster_services", damage: types("nats kv edit muster_services --history 10 --ttl 1h --marker-ttl 1s")},
+		{name: "kv edit of leases", stream: "KV_muster_backends", damage: types("nats kv edit muster_backends --history 5")},
+		{name: "kv edit of reports", stream: "KV_muster_reported", damage: types("nats kv edit muster_reported --marker-ttl 1s")},
+		{name: "kv add", stream: "KV_muster_wanted", damage: types("nats kv rm muster_wanted --force", "nats kv add muster_wanted")},
+		{name: "no acks", stream: "KV_muster_wanted", damage: edit(func(c *jetstream.StreamConfig) { c.NoAck = true })},
+		{name: "full keys", stream: "KV_muster_wanted", damage: edit(func(c *jetstream.StreamConfig) { c.DiscardNewPerSubject = true })},
+		{name: "interest", stream: "KV_muster_wanted", damage: edit(func(c *jetstream.StreamConfig) { c.Retention = jetstream.InterestPolicy })},
+		{name: "other subjects", stream: "KV_muster_wanted", damage: edit(func(c *jetstream.StreamConfig) {
 			c.SubjectTransform = &jetstream.SubjectTransformConfig{Source: ">", Destination: "elsewhere.>"}
 		})},
-		{name: "several", stream: "KV_muster_racks", spoil: edit(func(c *jetstream.StreamConfig) {
+		{name: "several", stream: "KV_muster_racks", damage: edit(func(c *jetstream.StreamConfig) {
 			c.Discard, c.AllowDirect, c.MaxAge, c.DenyDelete, c.Subjects = jetstream.DiscardOld, true, time.Hour, true, append(c.Subjects, "more")
 		})},
-		{name: "triggers without acks", stream: "MUSTER_TRIGGERS", spoil: edit(func(c *jetstream.StreamConfig) { c.NoAck = true })},
-		{name: "events known for a second", stream: "MUSTER_EVENTS", spoil: edit(func(c *jetstream.StreamConfig) { c.Duplicates = time.Second })},
-		{name: "no purge", stream: "KV_muster_wanted", anew: true, spoil: edit(func(c *jetstream.StreamConfig) { c.AllowRollup, c.DenyPurge = false, true })},
+		{name: "triggers without acks", stream: "MUSTER_TRIGGERS", damage: edit(func(c *jetstream.StreamConfig) { c.NoAck = true })},
+		{name: "events known for a second", stream: "MUSTER_EVENTS", damage: edit(func(c *jetstream.StreamConfig) { c.Duplicates = time.Second })},
+		{name: "no purge", stream: "KV_muster_wanted", recreate: true, damage: edit(func(c *jetstream.StreamConfig) { c.AllowRollup, c.DenyPurge = false, true })},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before := config(c.stream)
-			c.spoil(c.stream)
-			var said string
-			natstest.Eventually(t, startLimit, "/readyz says what mends it", func() bool {
-				said = settingsOf(t, p, c.stream)
-				return strings.Contains(said, "to fix this")
+			c.damage(c.stream)
+			var detail string
+			natstest.Eventually(t, startLimit, "/readyz names the repair", func() bool {
+				detail = settingsOf(t, p, c.stream)
+				return strings.Contains(detail, "to fix this")
 			})
-			if _, mend, edited := strings.Cut(said, "in a terminal: "); edited != c.anew {
-				if c.anew {
+			if _, repair, edited := strings.Cut(detail, "in a terminal: "); edited != c.recreate {
+				if c.recreate {
 					for _, s := range manual {
 						o.run(s.command)
 					}
 				} else {
-					o.run(mend)
+					o.run(repair)
 				}
 			} else {
-				t.Fatal(said)
+				t.Fatal(detail)
 			}
 			natstest.Eventually(t, 2*startLimit, "ready", func() bool { status, _ := p.get("/readyz"); return status == 200 })
 			if d := cmp.Diff(before, config(c.stream)); d != "" {
-				t.Errorf("%s\nleaves (-before +now):\n%s", said, d)
+				t.Errorf("%s\nleaves (-before +now):\n%s", detail, d)
 			}
 			var kept []uint64
 			for _, to := range []string{"up", "offline", "paused"} {
@@ -113,7 +113,7 @@ func TestReadyz_NamesWhatMendsSettings(t *testing.T) {
 	}
 }
 
-// settingsOf is what /readyz says of a stream.
+// settingsOf returns what /readyz reports for a stream.
 func settingsOf(t *testing.T, p *program, stream string) string {
 	t.Helper()
 	var ready struct {

@@ -71,7 +71,7 @@ func TestRollingRestartsLoseNothing(t *testing.T) {
 	})
 }
 
-// rollingCaller asks in a closed loop and checks that each reply is to what it asked.
+// rollingCaller sends requests in a closed loop, and checks that each reply matches its request.
 type rollingCaller struct {
 	nc    *nats.Conn
 	id    int
@@ -179,7 +179,7 @@ func TestKilledReplica(t *testing.T) {
 		}
 		t.Logf("%d answers lost, %d of them of changes that were stored", lost, stored)
 		if lost == 0 {
-			t.Error("no answer was lost: nothing was shown")
+			t.Error("no reply was lost, so the test proves nothing")
 		}
 	})
 }
@@ -191,13 +191,14 @@ type retryingCaller struct {
 	stats  *requestStats // may be nil
 	done   atomic.Int64
 	err    error
-	lost   int               // requests without an answer
+	lost   int               // requests without a reply
 	stored int               // of these, whose first attempt was stored
 	state  int               // of the agent, in the list of states
 	acked  map[uint64]string // revision to the state of the agent in it
 }
 
-// round sets the agent. When no answer comes, it first sets a third state, and then repeats the first request.
+// round sets the agent. If no reply arrives, it sets a third state and then retries the first
+// request.
 func (c *retryingCaller) round(n int) error {
 	if c.acked == nil {
 		c.acked = map[uint64]string{}
@@ -219,7 +220,8 @@ func (c *retryingCaller) round(n int) error {
 		return err
 	}
 	if first.failure == nil && newer.failure == nil && first.decl.Revision == newer.decl.Revision {
-		// On a busy replica both waited together and were written as one revision, whose record both are told.
+		// A busy replica batched both requests into one revision, and both replies contain its
+		// record.
 		if string(newer.decl.Agents["a"].State) == states[one] {
 			other = one
 		}
@@ -271,7 +273,7 @@ func (c *retryingCaller) requestUntilFinal(op, body string, headers []string) (a
 	return a, fmt.Errorf("%s: still no answer: %w: %s", op, err, a.raw)
 }
 
-// check holds the stored history against what was acknowledged: every acknowledged change, each once, and no other.
+// check verifies that the stored history has every acknowledged change exactly once, and no other.
 func (c *retryingCaller) check(t *testing.T, kv bucket) {
 	t.Helper()
 	history := kv.history(c.hive)

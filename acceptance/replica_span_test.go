@@ -20,7 +20,7 @@ import (
 	"muster/wire"
 )
 
-// collector stands in for one of OpenTelemetry.
+// collector is a fake OpenTelemetry collector.
 type collector struct {
 	unavailable atomic.Bool
 	mu          sync.Mutex

@@ -14,7 +14,7 @@ import (
 	"muster/wire"
 )
 
-// Two replicas on three servers, one of which dies: that of the streams' leader.
+// Two replicas run on three servers, and the server that leads the streams dies.
 func TestResolveOnThreeNodes(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
@@ -37,7 +37,7 @@ func TestResolveOnThreeNodes(t *testing.T) {
 		f, err := tryLookup(nc, r.b, "late", "")
 		return err == nil && f.String() == "fresh x"
 	})
-	natstest.Eventually(t, recoveryLimit, "it is renewed", func() bool {
+	natstest.Eventually(t, recoveryLimit, "the lease is renewed", func() bool {
 		got, err := tryRequest(nc, 2*time.Second, r.b.subject("heartbeat.late.x"), leaseBody(l.Lease))
 		return err == nil && (got.failure == nil || got.failure.Code == wire.LeaseExpired)
 	})
@@ -51,8 +51,8 @@ func TestResolveOnThreeNodes(t *testing.T) {
 	}
 }
 
-// The leading replica is frozen for longer than its term. When it resumes, it must not query DNS
-// beside its successor.
+// The resolver is frozen for longer than its term. When it resumes, it must not query DNS beside
+// its successor.
 func TestOneQueryASecond_FrozenLeader(t *testing.T) {
 	t.Parallel()
 	n := natstest.Start(t)

@@ -99,7 +99,8 @@ func TestResolveRefusesGarbage(t *testing.T) {
 	})
 }
 
-// Each code of resolve's own, and those of others that it can give for reasons of its own.
+// The test provokes resolve's own error codes, and the common codes that have causes specific to
+// resolve.
 func TestResolveErrorCodes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -157,7 +158,7 @@ func TestResolveErrorCodes(t *testing.T) {
 	})
 }
 
-// What resolve sends whether anybody asks or not.
+// resolveBackgroundSubjects matches the traffic that resolve sends without any request.
 var resolveBackgroundSubjects = regexp.MustCompile(`^(_INBOX\..*|\$KV\.muster_backends\._open\.since|\$JS\.ACK\..*|\$KV\.muster_resolved\._resolver|` +
 	`\$SRV\.PING\.muster-resolve|muster\.resolve\._signs|` +
 	`\$JS\.API\.(STREAM\.(INFO|MSG\.GET)|CONSUMER\.(CREATE|DELETE|INFO))\.(KV_muster_(services|backends|resolved)|MUSTER_[A-Z]+)(\..*)?|` +
@@ -211,7 +212,7 @@ func TestResolveTakesOnlyNames(t *testing.T) {
 				}
 			}
 		}
-		mustRequest(t, nc, "muster.resolve.services", "").mustSucceed(t) // whatever was behind them is done
+		mustRequest(t, nc, "muster.resolve.services", "").mustSucceed(t) // the earlier requests have then been handled
 		spy.mu.Lock()
 		defer spy.mu.Unlock()
 		for _, subject := range slices.Sorted(maps.Keys(spy.saw)) {
@@ -226,7 +227,7 @@ func TestResolveTakesOnlyNames(t *testing.T) {
 }
 
 // The number of series does not grow with the number of services, backends or request ids.
-func TestSeriesOfResolveStayFew(t *testing.T) {
+func TestSeriesOfResolveAreBounded(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		p := serveProcess(t, s.URL(), "resolve")

@@ -10,8 +10,9 @@ import (
 	"muster/wire"
 )
 
-// Old servers, servers of one zone and zones with mistakes are understood, and no question comes twice within a second.
-func TestDNS_AsItIsFoundOutside(t *testing.T) {
+// The resolver handles old servers, servers of a single zone, and faulty zones. It repeats no query
+// within a second.
+func TestDNS_OldServersAndFaultyZones(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
 		srv := func(service string) string { return "_" + service + "._tcp.rack.internal" }
@@ -33,7 +34,7 @@ func TestDNS_AsItIsFoundOutside(t *testing.T) {
 				return err == nil && f.Status == wire.StatusFresh && f.Complete && len(f.Backends) == backends
 			})
 		}
-		natstest.Eventually(t, startLimit, "an address that no client can use is told, and is no backend", func() bool {
+		natstest.Eventually(t, startLimit, "an unusable address is reported, and is not a backend", func() bool {
 			f, err := tryLookup(r.nc, r.b, "wrong", "")
 			if err == nil && f.code == "" {
 				t.Fatalf("%s", f.raw)
@@ -41,7 +42,7 @@ func TestDNS_AsItIsFoundOutside(t *testing.T) {
 			return err == nil && f.code == wire.NotResolvedYet && strings.Contains(f.raw, "no client can use 0.0.0.0")
 		})
 		began := old.Count(srv("old"), "SRV")
-		natstest.Eventually(t, startLimit, "the old server is asked again", func() bool { return old.Count(srv("old"), "SRV") > began+2 })
+		natstest.Eventually(t, startLimit, "the old server is queried again", func() bool { return old.Count(srv("old"), "SRV") > began+2 })
 		if f := mustLookup(t, r.nc, r.a, "old"); f.Status != wire.StatusFresh || time.Duration(f.AgeMS)*time.Millisecond > promisedLimit(5*time.Second) {
 			t.Errorf("%s", f.raw)
 		}

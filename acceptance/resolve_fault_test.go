@@ -51,7 +51,7 @@ func (r *resolvePair) watchExpected() (stop func()) {
 				switch {
 				case f.code == wire.Unavailable, f.code == wire.NotResolvedYet:
 				case f.code != "" || f.names() != names:
-					return errors.New("neither right nor stale")
+					return errors.New("neither correct nor stale")
 				}
 				return nil
 			}))
@@ -74,19 +74,19 @@ func TestResolveAcrossABrokerRestart(t *testing.T) {
 		up := time.Now()
 		r.waitExpected(2 * startLimit)
 		if took := time.Since(up); took > promisedLimit(5*time.Second) {
-			t.Errorf("right again %v after the restart", took)
+			t.Errorf("correct again %v after the restart", took)
 		}
 		r.node.DisableJetStream()
 		for _, at := range []*replica{r.a, r.b} {
 			for service := range expectedLookups {
-				natstest.Eventually(t, promisedLimit(2*time.Second), "nobody can be sure at "+at.name, func() bool {
+				natstest.Eventually(t, promisedLimit(2*time.Second), "lookups are stale at "+at.name, func() bool {
 					f, err := tryLookup(r.nc, at, service, "")
 					return err == nil && f.Status == wire.StatusStale && f.Reason != ""
 				})
 			}
 			a := mustRequest(t, r.nc, at.subject("lookup.unknown"), "")
 			if e := a.mustFailWith(t, wire.Unavailable); e.Details["reason"] != wire.JetStreamUnavailable {
-				t.Errorf("an unknown service while nobody knows: %s", a.raw)
+				t.Errorf("an unknown service during the outage: %s", a.raw)
 			}
 		}
 		r.node.EnableJetStream()
@@ -95,8 +95,8 @@ func TestResolveAcrossABrokerRestart(t *testing.T) {
 	})
 }
 
-// Each bucket is deleted by hand. Those of leases are made again by the replicas; who registered registers again then.
-// muster_services is the operator's to make again.
+// Each bucket is deleted directly. The replicas recreate the buckets of leases, and the backends
+// register again. The operator must recreate muster_services.
 func TestResolveOfDeletedBuckets(t *testing.T) {
 	for _, bucket := range []string{"muster_resolved", "muster_backends", "muster_services"} {
 		t.Run(bucket, func(t *testing.T) {
@@ -131,7 +131,7 @@ func TestResolveOfDeletedBuckets(t *testing.T) {
 					}
 					deleted = time.Now()
 				}
-				natstest.Eventually(t, startLimit, "everything can be told again", func() bool {
+				natstest.Eventually(t, startLimit, "lookups work again", func() bool {
 					a, err := tryRequest(r.nc, time.Second, r.a.subject("define.fixed"), `{"static":{"a":"[fd00::1]:80"}}`)
 					b, errB := tryRequest(r.nc, time.Second, r.a.subject("register.leased.b"), `{"address":"[fd00::1]:80","ttl":"1h"}`)
 					return err == nil && errB == nil && a.failure == nil && b.failure == nil
@@ -147,15 +147,15 @@ func TestResolveOfDeletedBuckets(t *testing.T) {
 					stop()
 				}
 				if took := time.Since(deleted); took > promisedLimit(5*time.Second) {
-					t.Errorf("right again %v after the bucket was there again", took)
+					t.Errorf("correct again %v after the bucket was recreated", took)
 				}
 			})
 		})
 	}
 }
 
-// A bucket that `nats kv add` made with its defaults has no TTLs: no lease is ever stored in it that would never end, nobody
-// is told that all is well, and the check names it.
+// A bucket with the defaults of `nats kv add` has no TTLs. Muster stores no lease in it, because
+// the lease would never expire. Requests fail, and the readiness check names the setting.
 func TestResolveOnBucketsMadeByHand(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		n := natstest.Start(t)
@@ -178,23 +178,22 @@ func TestResolveOnBucketsMadeByHand(t *testing.T) {
 		waitLookup(t, nc, nil, "fixed", "fresh a", startLimit)
 		e := mustRequest(t, nc, "muster.resolve.register.leased.b", `{"address":"[fd00::1]:80"}`).mustFailWith(t, wire.Unavailable)
 		if !strings.Contains(e.Message, "muster_backends") {
-			t.Errorf("which bucket it is is not said: %s", e.Message)
+			t.Errorf("the error does not name the bucket: %s", e.Message)
 		}
 		if f := mustLookup(t, nc, nil, "named"); f.code != wire.NotResolvedYet {
-			t.Errorf("nobody can resolve: %s", f.raw)
+			t.Errorf("want NotResolvedYet, got %s", f.raw)
 		}
 		if got := r.failingCheck(testContext(t)); !strings.Contains(got, "allow_msg_ttl") {
 			t.Errorf("not ready because of %q", got)
 		}
 		if keys, err := openKV(t, nc, "muster_backends").Keys(testContext(t)); err == nil {
-			t.Errorf("stored for ever: %v", keys)
+			t.Errorf("leases were stored without a TTL: %v", keys)
 		}
 	})
 }
 
-// What an operator puts by hand and cannot be read is never taken for absent, written over, or a reason to say that nothing
-// is there.
-func TestResolveOfWhatCannotBeRead(t *testing.T) {
+// An unreadable record is never treated as missing, overwritten, or reported as an empty service.
+func TestResolveOfUnreadableRecords(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
 		register(t, r.nc, r.a, "mgs", "good", "1h")
@@ -222,15 +221,15 @@ func TestResolveOfWhatCannotBeRead(t *testing.T) {
 					t.Errorf("%s: details %v", op, e.Details)
 				}
 			}
-			natstest.Eventually(t, startLimit, "it is listed as corrupt", func() bool { // a lookup asks the leader, a list does not
+			natstest.Eventually(t, startLimit, "the record is listed as corrupt", func() bool { // a lookup reads from the leader, but a list does not
 				var list wire.Services
 				mustRequest(t, r.nc, at.subject("services"), "").mustDecode(t, &list)
 				line := slices.IndexFunc(list.Services, func(l wire.ServiceLine) bool { return l.Service == "broken" })
 				return line >= 0 && list.Services[line].Error == wire.CorruptRecord
 			})
 		}
-		put("muster_resolved", "mgs") // the copy is the resolver's own: it is written again
-		natstest.Eventually(t, startLimit, "the copy can be read again", func() bool {
+		put("muster_resolved", "mgs") // the resolver owns the published answer, and rewrites it
+		natstest.Eventually(t, startLimit, "the published answer is readable again", func() bool {
 			e, err := openKV(t, r.nc, "muster_resolved").Get(testContext(t), "mgs")
 			return err == nil && json.Valid(e.Value())
 		})
@@ -240,7 +239,8 @@ func TestResolveOfWhatCannotBeRead(t *testing.T) {
 	})
 }
 
-// DNS answers differently each time: every answer is one of those given, whole, and each change is one revision.
+// DNS returns a different answer each time. Every lookup returns exactly one of those answers, and
+// each change is one revision.
 func TestDNSAnswersDifferentlyEachTime(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
@@ -257,12 +257,12 @@ func TestDNSAnswersDifferentlyEachTime(t *testing.T) {
 		defineDNS(t, r.nc, r.a.subject, "mgs", s)
 		watch := watchLookups(t, r.nc, r.b, "mgs", lookupEvery, func(f lookupResult) error {
 			if got := f.String(); !slices.Contains([]string{string(wire.NotResolvedYet), "fresh mgs0 mgs1", "fresh mgs2 mgs3", "fresh mgs0 mgs1 mgs2 mgs3"}, got) && f.Status != wire.StatusStale {
-				return errors.New("an answer that was never given")
+				return errors.New("an answer that DNS never gave")
 			}
 			return nil
 		})
 		waitLookup(t, r.nc, r.b, "mgs", "fresh mgs0 mgs1 mgs2 mgs3", startLimit)
-		natstest.Eventually(t, startLimit, "it is asked again", func() bool { return s.Count("_mgs._tcp.rack.internal.", "SRV") > 7 })
+		natstest.Eventually(t, startLimit, "DNS is queried again", func() bool { return s.Count("_mgs._tcp.rack.internal.", "SRV") > 7 })
 		watch.stop()
 		history, err := openKV(t, r.nc, "muster_services").History(testContext(t), "mgs")
 		if err != nil {
@@ -272,13 +272,14 @@ func TestDNSAnswersDifferentlyEachTime(t *testing.T) {
 			for _, e := range history {
 				t.Logf("revision %d: %s", e.Revision(), e.Value())
 			}
-			t.Errorf("%d revisions, want 4: order is no change and a refresh is none", len(history))
+			t.Errorf("%d revisions, want 4: neither a new order nor a refresh is a change", len(history))
 		}
 	})
 }
 
-// Defined again and again, equal and otherwise, while DNS is asked: the answer is always of the present source.
-func TestDefinedAgainWhileDNSIsAsked(t *testing.T) {
+// A service is redefined repeatedly while DNS is queried. Lookups always reflect the current
+// source.
+func TestDefinedAgainDuringDNSQueries(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
 		s, slow := dnstest.Start(t), dnstest.Start(t)
@@ -310,8 +311,8 @@ func TestDefinedAgainWhileDNSIsAsked(t *testing.T) {
 	})
 }
 
-// Replicas are stopped in good order and begun again, in turn: no lookup is lost, and none is told less than before.
-func TestResolveInARoll(t *testing.T) {
+// During a rolling restart of the replicas, no lookup is lost and none omits a backend.
+func TestResolveDuringARollingRestart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		n := natstest.Start(t)
 		nc := natstest.Connect(t, n.URL())
@@ -324,7 +325,7 @@ func TestResolveInARoll(t *testing.T) {
 		for service, want := range expectedLookups {
 			waitLookup(t, nc, nil, service, want, startLimit)
 		}
-		replicas = append(replicas, serveProcess(t, n.URL(), "resolve")) // only now: a lookup shows what one replica has heard
+		replicas = append(replicas, serveProcess(t, n.URL(), "resolve")) // started last, because a lookup shows the state of only one replica
 		var watches []*lookupWatcher
 		for service, want := range expectedLookups {
 			watches = append(watches, watchLookups(t, nc, nil, service, 10*time.Millisecond, func(f lookupResult) error {
@@ -353,7 +354,7 @@ func TestResolveInARoll(t *testing.T) {
 			}
 		}
 		if asked < 20 {
-			t.Errorf("%d lookups show little", asked)
+			t.Errorf("only %d lookups were made", asked)
 		}
 		if most, name, _ := s.Busiest(); most > 1 {
 			t.Errorf("%d queries within a second for %s", most, name)

@@ -23,9 +23,7 @@ import (
 	"muster/wire"
 )
 
-// This file is the harness for tests of the resolve function, Muster's service discovery. Backends
-// register for a service under a lease, and a lookup returns the live backends. A result is "fresh"
-// if the replica is up to date, and "stale" if it is only the last known result.
+// This file is the harness for tests of the resolve function.
 
 // startResolve serves resolve under the given name, so that a test can address this replica, and
 // waits until it is ready.

@@ -12,11 +12,12 @@ import (
 	"muster/wire"
 )
 
-// outages are ways in which nobody can renew a lease. Each begins one and returns what ends it.
+// outages are faults that prevent lease renewals. Each starts the fault and returns a function that
+// ends it.
 var outages = map[string]func(*testing.T, *resolvePair) (end func()){
 	"NATS is away": func(t *testing.T, r *resolvePair) func() {
 		r.node.Stop()
-		return func() { // on three servers leases may run out while another stream still has no leader: who renews does not wait for that
+		return func() { // asynchronous: in a cluster, leases may expire while another stream still has no leader
 			var up sync.WaitGroup
 			t.Cleanup(up.Wait)
 			r.starting.Store(true)
@@ -36,7 +37,7 @@ var outages = map[string]func(*testing.T, *resolvePair) (end func()){
 	},
 }
 
-// configure changes the bucket of leases, as its operator may.
+// configure edits the bucket of leases, as an operator may.
 func (r *resolvePair) configure(t *testing.T, change func(*jetstream.StreamConfig)) {
 	t.Helper()
 	s := r.leases(t)
@@ -51,8 +52,8 @@ func (r *resolvePair) configure(t *testing.T, change func(*jetstream.StreamConfi
 	}
 }
 
-// A bucket that takes small records only keeps no lease longer.
-func TestLeasesEndWhereRecordsAreSmall(t *testing.T) {
+// Leases expire on time in a bucket that accepts only small records.
+func TestLeasesExpireInABucketForSmallRecords(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
 		register(t, r.nc, r.a, "mgs", "gone", "1s")
@@ -62,9 +63,9 @@ func TestLeasesEndWhereRecordsAreSmall(t *testing.T) {
 	})
 }
 
-// Nobody can renew a lease for longer than its TTL. Lookups keep returning the backends, as stale.
-// Afterwards a renewal succeeds, and a backend that does not renew is listed for one more TTL. This
-// holds whether or not the replicas had already recorded that leases can be renewed.
+// Leases cannot be renewed for longer than their TTL. Lookups keep returning the backends, as
+// stale. Afterwards a renewal succeeds, and a backend that does not renew is listed for one more
+// TTL. This holds whether or not the replicas had already recorded that leases can be renewed.
 func TestLeasesOverAnOutage(t *testing.T) {
 	for name, begin := range outages {
 		for suffix, words := range map[string]int{"": 0, " later": 2} {
@@ -83,7 +84,7 @@ func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvePair) (end 
 	defer beats.Stop()
 	began := make(chan struct{})
 	var beating sync.WaitGroup
-	beating.Go(func() { // however long it takes until the outage is there
+	beating.Go(func() { // renew until the outage has begun
 		for {
 			select {
 			case <-began:
@@ -99,9 +100,9 @@ func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvePair) (end 
 		waitLookup(t, r.nc, at, "mgs", "fresh gone lives", promisedLimit(time.Second))
 	}
 	r.waitOpenMarkers(t, markers)
-	unlost := func(f lookupResult) error {
+	checkListed := func(f lookupResult) error {
 		if f.code == "" && f.names() != "gone lives" && f.names() != "lives" || f.Status == wire.StatusFresh && f.names() == "-" {
-			return fmt.Errorf("what was there is not told")
+			return fmt.Errorf("a registered backend is missing")
 		}
 		return nil
 	}
@@ -110,15 +111,15 @@ func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvePair) (end 
 	beating.Wait()
 	var watches []*lookupWatcher
 	for _, at := range []*replica{r.a, r.b} {
-		watches = append(watches, watchLookups(t, r.nc, at, "mgs", 250*time.Millisecond, unlost))
+		watches = append(watches, watchLookups(t, r.nc, at, "mgs", 250*time.Millisecond, checkListed))
 	}
 	<-time.After(ttl + 2*time.Second)
-	ended := time.Now() // not before; on a busy machine it takes a while
+	ended := time.Now() // the earliest end; on a busy machine ending takes a while
 	end()
 	for _, at := range []*replica{r.a, r.b} {
 		f := waitLookup(t, r.nc, at, "mgs", "stale gone lives", startLimit)
 		if f.AgeMS == 0 || f.Reason == "" {
-			t.Errorf("stale since when, and why? %s", f.raw)
+			t.Errorf("the stale result lacks an age or a reason: %s", f.raw)
 		}
 	}
 	renew := func() {
@@ -126,20 +127,20 @@ func leasesOverAnOutage(t *testing.T, begin func(*testing.T, *resolvePair) (end 
 		natstest.Eventually(t, startLimit, "it is renewed", func() bool {
 			a, err := tryRequest(r.nc, time.Second, r.b.subject("heartbeat.mgs.lives"), leaseBody(lives.Lease))
 			if err == nil && a.failure != nil && !a.failure.Retryable {
-				t.Fatalf("a lease that nobody could renew: %s", a.raw)
+				t.Fatalf("the lease expired during the outage: %s", a.raw)
 			}
 			return err == nil && a.failure == nil
 		})
 	}
-	// Three servers that begin anew take a while until each bucket has a leader; times count from then.
-	natstest.Eventually(t, recoveryLimit, "the servers are whole", func() bool { renew(); return !r.starting.Load() })
-	natstest.Eventually(t, promisedLimit(ttl+7*time.Second), "who is gone is told no longer", func() bool {
+	// A restarted cluster needs time to elect each bucket's leader. The limits count from then.
+	natstest.Eventually(t, recoveryLimit, "the servers have restarted", func() bool { renew(); return !r.starting.Load() })
+	natstest.Eventually(t, promisedLimit(ttl+7*time.Second), "the backend that does not renew is removed", func() bool {
 		renew()
 		f, err := tryLookup(r.nc, r.a, "mgs", "")
 		return err == nil && f.String() == "fresh lives"
 	})
 	if took := time.Since(ended); took < ttl {
-		t.Errorf("who may not have known yet was told no longer after %v", took)
+		t.Errorf("the backend was removed after only %v", took)
 	}
 	natstest.Eventually(t, promisedLimit(5*time.Second), "the other replica has read its buckets again, too", func() bool {
 		renew()
@@ -157,7 +158,7 @@ func (r *resolvePair) waitOpenMarkers(t *testing.T, markers int) {
 	t.Helper()
 	s, last := r.leases(t), uint64(0)
 	for range markers {
-		natstest.Eventually(t, startLimit, "leases are said to be open", func() bool {
+		natstest.Eventually(t, startLimit, "the replicas record that leases can be renewed", func() bool {
 			m, err := s.GetLastMsgForSubject(testContext(t), wire.KeySubject(wire.BucketBackends, wire.KeyOpen))
 			if err != nil || m.Sequence == last {
 				return false
@@ -168,7 +169,7 @@ func (r *resolvePair) waitOpenMarkers(t *testing.T, markers int) {
 	}
 }
 
-// leases is the stream behind the bucket of leases.
+// leases returns the stream that backs the bucket of leases.
 func (r *resolvePair) leases(t *testing.T) jetstream.Stream {
 	t.Helper()
 	js, err := jetstream.New(r.nc)

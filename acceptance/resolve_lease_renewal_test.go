@@ -45,17 +45,17 @@ func TestLease_OfAgents(t *testing.T) {
 		first := agent("a-b", "c", time.Hour, one, true)
 		waitLookup(t, nc, nil, "web", "fresh a-b-c", startLimit)
 		second := agent("a", "b-c", 3*time.Second, two, true)
-		natstest.Eventually(t, startLimit, "an agent whose backend has the same name is told so", taken.Load)
+		natstest.Eventually(t, startLimit, "an agent with a duplicate backend name gets an error", taken.Load)
 		mustRequest(t, nc, "muster.resolve.announce.a.web.b-c", `{"end":true}`).mustSucceed(t)
 		first.Leave()
 		waitBackendAt(t, nc, "web", one.Address)
 
-		agent("a-b", "c", time.Hour, one, false) // the hive's next process ends what the first has left
+		agent("a-b", "c", time.Hour, one, false) // the next hive process ends the leases of the first
 		waitBackendAt(t, nc, "web", two.Address)
 		second.Set(lease.Backend{Service: "api", Address: one.Address}, true)
 		waitBackendAt(t, nc, "api", one.Address)
 		if f := mustLookup(t, nc, nil, "web"); len(f.Backends) != 0 {
-			t.Errorf("it is still a backend of its former service: %s", f.raw)
+			t.Errorf("the agent is still a backend of its former service: %s", f.raw)
 		}
 		agent(strings.Repeat("h", 32), strings.Repeat("a", 32), 0, one, true)
 		natstest.Eventually(t, startLimit, "a name that is too long is refused", refused.Load)

@@ -55,7 +55,7 @@ func TestHeartbeatsKeepABackend(t *testing.T) {
 		}
 		tick := time.NewTicker(ttl / 5)
 		defer tick.Stop()
-		for i := range 6 { // by turns, as callers come to whichever replica
+		for i := range 6 { // alternate between the replicas
 			<-tick.C
 			last = time.Now()
 			at := []*replica{r.a, r.b}[i%2]
@@ -80,7 +80,7 @@ func TestHeartbeatsKeepABackend(t *testing.T) {
 	})
 }
 
-// NATS counts a key's time in whole seconds; a lease is as long as was said.
+// A lease lasts exactly its TTL, although NATS counts a key's TTL in whole seconds.
 func TestLeaseLastsFractionsOfASecond(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		if !network.Replaced() {
@@ -96,7 +96,7 @@ func TestLeaseLastsFractionsOfASecond(t *testing.T) {
 	})
 }
 
-func TestTTLsThatAreNoneAreRefused(t *testing.T) {
+func TestTTLsThatAreInvalidAreRefused(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		n := natstest.Start(t)
 		startResolve(t, n.URL(), "resolve")
@@ -121,8 +121,8 @@ func TestTTLsThatAreNoneAreRefused(t *testing.T) {
 	})
 }
 
-// The registrant was stopped for longer than its ttl. Its late heartbeat revives nothing, whichever replica gets it,
-// however late, with a request id or without.
+// A backend was stopped for longer than its TTL. Its late heartbeat does not revive the lease, on
+// any replica, after any delay, with or without a request id.
 func TestLateHeartbeatRevivesNothing(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
@@ -147,8 +147,9 @@ func TestLateHeartbeatRevivesNothing(t *testing.T) {
 		registered := time.Now()
 		for _, l := range all {
 			<-time.After(time.Until(registered.Add(3*time.Second + l.after)))
-			// Until a replica has heard that the lease could have been renewed, it tells of the backend and takes a heartbeat.
-			natstest.Eventually(t, promisedLimit(2*time.Second), l.backend+" is told no longer", func() bool {
+			// Until a replica has evidence that the lease could have been renewed, it lists the
+			// backend and accepts heartbeats.
+			natstest.Eventually(t, promisedLimit(2*time.Second), l.backend+" is no longer listed", func() bool {
 				f, err := tryLookup(r.nc, l.at, "mgs", "")
 				return err == nil && f.code == "" && !strings.Contains(f.names(), l.backend)
 			})
@@ -172,7 +173,8 @@ func TestLateHeartbeatRevivesNothing(t *testing.T) {
 	})
 }
 
-// A new process registers under the name of one that still holds a lease. The old one, which ends now, removes nothing.
+// A new process registers with the name of one that still holds a lease. The old process's
+// deregistration removes nothing.
 func TestOldProcessDeregistersAfterItsSuccessorRegistered(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
@@ -186,7 +188,7 @@ func TestOldProcessDeregistersAfterItsSuccessorRegistered(t *testing.T) {
 		for _, at := range []*replica{r.a, r.b} {
 			for _, op := range []string{"deregister", "heartbeat"} {
 				if e := mustRequest(t, r.nc, at.subject(op+".mgs.mgs0"), leaseBody(old.Lease)).mustFailWith(t, wire.LeaseExpired); e.Details["taken"] != true {
-					t.Errorf("%s is not told that another one has the name: %v", op, e)
+					t.Errorf("%s does not report that the name is taken: %v", op, e)
 				}
 			}
 		}
@@ -200,13 +202,13 @@ func TestOldProcessDeregistersAfterItsSuccessorRegistered(t *testing.T) {
 			waitLookup(t, r.nc, at, "mgs", "fresh -", promisedLimit(time.Second))
 		}
 		if e := mustRequest(t, r.nc, r.b.subject("deregister.mgs.mgs0"), leaseBody(successor.Lease)).mustFailWith(t, wire.LeaseExpired); e.Details["taken"] != false {
-			t.Errorf("nobody has the name, and yet: %v", e)
+			t.Errorf("the name is free, but the error is %v", e)
 		}
 	})
 }
 
-// An equal definition changes nothing, so it finds the revision of the first.
-func TestDefinedTwiceAlike(t *testing.T) {
+// An equal definition changes nothing, and returns the revision of the first.
+func TestDefinedTwiceIsOneRevision(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
 		copies := openKV(t, r.nc, "muster_resolved")
@@ -222,7 +224,7 @@ func TestDefinedTwiceAlike(t *testing.T) {
 	})
 }
 
-// What remove leaves is nothing: not for the next remove, not for a lease of before.
+// A removed service leaves nothing behind for a second remove or for an old lease.
 func TestRemoveService(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
@@ -240,7 +242,7 @@ func TestRemoveService(t *testing.T) {
 		}
 		mustRequest(t, r.nc, r.a.subject("register.mgs.mgs0"), `{"address":"[fd00::1]:80"}`).mustFailWith(t, wire.InvalidRequest)
 		mustRequest(t, r.nc, r.a.subject("remove.mgs"), "").mustSucceed(t)
-		natstest.Eventually(t, startLimit, "its copy is gone", func() bool {
+		natstest.Eventually(t, startLimit, "the published answer is gone", func() bool {
 			_, err := openKV(t, r.nc, "muster_resolved").Get(testContext(t), "mgs")
 			return err != nil
 		})

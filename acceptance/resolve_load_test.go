@@ -48,7 +48,7 @@ func manyRegistrations(t *testing.T, all int) {
 			slices.Sort(want)
 			for _, at := range []*replica{r.a, r.b} {
 				var got []string
-				natstest.Eventually(t, promisedLimit(time.Second), fmt.Sprintf("s%d is right at %s after %s", service, at.name, after), func() bool {
+				natstest.Eventually(t, promisedLimit(time.Second), fmt.Sprintf("s%d is correct at %s after %s", service, at.name, after), func() bool {
 					f, err := tryLookup(r.nc, at, fmt.Sprintf("s%d", service), "")
 					got = nil
 					for _, b := range f.Backends {
@@ -95,7 +95,7 @@ func manyServicesByDNS(t *testing.T, services int) {
 	for i := range services {
 		queries += s.Count(fmt.Sprintf("_s%d._tcp.rack.internal.", i), "SRV")
 	}
-	if took := time.Since(began); took < 55*time.Second && queries > services+services/100 { // one that got lost is repeated
+	if took := time.Since(began); took < 55*time.Second && queries > services+services/100 { // a lost query is repeated
 		t.Errorf("%d SRV queries for %d services in %v of a TTL of 60 s", queries, services, took)
 	}
 	if n, name, qtype := s.Busiest(); n > 1 {

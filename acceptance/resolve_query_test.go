@@ -16,7 +16,7 @@ import (
 	"muster/wire"
 )
 
-// zone is the records of a service with backends mgs0…, all with one TTL.
+// zone returns the records of a service with backends mgs0…, all with one TTL.
 func zone(name string, ttl uint32, backends int) []string {
 	var records []string
 	for i := range backends {
@@ -27,7 +27,7 @@ func zone(name string, ttl uint32, backends int) []string {
 	return records
 }
 
-// defineDNS has a service resolved by a server.
+// defineDNS defines a service whose backends come from the given DNS server.
 func defineDNS(t *testing.T, nc *nats.Conn, op func(string) string, service string, server *dnstest.Server) {
 	t.Helper()
 	mustRequest(t, nc, op("define."+service), fmt.Sprintf(`{"dns":{"name":"_%s._tcp.rack.internal","servers":[%q]}}`, service, server.Addr())).mustSucceed(t)
@@ -35,7 +35,8 @@ func defineDNS(t *testing.T, nc *nats.Conn, op func(string) string, service stri
 
 func plainSubject(op string) string { return "muster.resolve." + op }
 
-// DNS gives three targets, then fails in each of its ways. It is the same three, stale, getting older, with the reason.
+// DNS returns three targets, and then fails in each possible way. Lookups keep returning the three
+// as stale, with a growing age and the reason.
 func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
@@ -70,7 +71,7 @@ func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
 			for _, at := range []*replica{r.a, r.b} {
 				watches[service+" "+at.name] = watchLookups(t, r.nc, at, service, 250*time.Millisecond, func(f lookupResult) error {
 					if f.code != "" || f.names() != targets[service] {
-						return errors.New("not the same three")
+						return errors.New("the backends have changed")
 					}
 					return nil
 				})
@@ -123,9 +124,9 @@ func TestFailingDNSIsNotAnEmptyService(t *testing.T) {
 	})
 }
 
-// Each answer of DNS makes a service younger at every replica, the same answer too: else one that is well looks stale each
-// time its TTL is over.
-func TestDNSThatSaysTheSameAgain(t *testing.T) {
+// Each DNS answer, even an unchanged one, resets a service's age on every replica. Otherwise a
+// healthy service would appear stale after each TTL.
+func TestDNSUnchangedAnswerResetsTheAge(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
 		s := dnstest.Start(t)
@@ -135,22 +136,22 @@ func TestDNSThatSaysTheSameAgain(t *testing.T) {
 		w := watchLookups(t, r.nc, r.b, "mgs", lookupEvery, nil)
 		asked := func() int { return s.Count("_mgs._tcp.rack.internal.", "SRV") }
 		before := asked()
-		natstest.Eventually(t, startLimit, "DNS is asked again", func() bool { return asked() >= before+8 })
+		natstest.Eventually(t, startLimit, "DNS is queried again", func() bool { return asked() >= before+8 })
 		w.stop()
-		heard, last := 0, time.Time{}
+		confirmations, last := 0, time.Time{}
 		for _, at := range w.all() {
 			if at.ObservedAt.Sub(last) > 500*time.Millisecond {
-				heard, last = heard+1, at.ObservedAt
+				confirmations, last = confirmations+1, at.ObservedAt
 			}
 		}
-		if heard < 7 && network.Replaced() { // the last may be under way; a busy machine misses more
-			t.Errorf("DNS has answered 8 times, lookups tell of %d", heard)
+		if confirmations < 7 && network.Replaced() { // the last may be in flight; a busy machine misses more
+			t.Errorf("DNS has answered 8 times, but lookups reflect %d", confirmations)
 		}
 	})
 }
 
-// What the zone says is there, and what it does not: five outcomes that are told apart.
-func TestDNSSaysThatThereIsNothing(t *testing.T) {
+// Lookups distinguish an empty service from one whose DNS answers are incomplete or fail.
+func TestDNSEmptyAnswersAreDistinguished(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newResolvePair(t)
 		s := dnstest.Start(t)
@@ -192,7 +193,7 @@ func TestDNSSaysThatThereIsNothing(t *testing.T) {
 		waitLookup(t, r.nc, r.b, "never", "fresh -", startLimit)
 		waitLookup(t, r.nc, r.b, "dead", string(wire.NotResolvedYet), startLimit)
 		waitLookup(t, r.nc, r.b, "lame", string(wire.NotResolvedYet), startLimit)
-		natstest.Eventually(t, startLimit, "partly keeps what it has", func() bool {
+		natstest.Eventually(t, startLimit, "the service partly keeps its resolvable backends", func() bool {
 			f, err := tryLookup(r.nc, r.b, "partly", "")
 			return err == nil && f.Status == wire.StatusFresh && !f.Complete && len(f.Backends) == 2 && f.Reason != ""
 		})
@@ -211,12 +212,12 @@ func TestDNSSaysThatThereIsNothing(t *testing.T) {
 	})
 }
 
-// waitLeader returns the running replica that has become resolve's leader more often than since
+// waitLeader returns the running replica that has become the resolver more often than since
 // records.
 func waitLeader(t *testing.T, since map[*program]int, all ...*program) *program {
 	t.Helper()
 	var is *program
-	natstest.Eventually(t, startLimit, "one of the replicas resolves", func() bool {
+	natstest.Eventually(t, startLimit, "one of the replicas is the resolver", func() bool {
 		for _, p := range all {
 			if strings.Count(p.err.String(), "acquired leadership") > since[p] && p.running() {
 				is = p
@@ -264,17 +265,17 @@ func TestOneQueryASecond(t *testing.T) {
 		takenOver := func(what string) {
 			t.Helper()
 			since, before := time.Now(), asked()
-			natstest.Eventually(t, startLimit, "another asks", func() bool { return asked() > before+1 })
+			natstest.Eventually(t, startLimit, "another replica queries DNS", func() bool { return asked() > before+1 })
 			if took := s.Queries("_zero._tcp.rack.internal.", "SRV")[before].At.Sub(since); took > promisedLimit(10*time.Second) {
-				t.Errorf("%s: nobody asked for %v", what, took)
+				t.Errorf("%s: no query for %v", what, took)
 			}
 			waitLookup(t, nc, nil, "zero", "fresh mgs0 mgs1", startLimit)
 		}
 		first := waitLeader(t, nil, p, q)
 		second := map[*program]*program{p: q, q: p}[first]
-		natstest.Eventually(t, startLimit, "it asks each second", func() bool { return asked() > 4 })
+		natstest.Eventually(t, startLimit, "DNS is queried every second", func() bool { return asked() > 4 })
 		if few := s.Count("_huge._tcp.rack.internal.", "SRV"); few > 2 {
-			t.Errorf("a TTL of 2^31-1 was asked for %d times", few)
+			t.Errorf("a TTL of 2^31-1 was queried %d times", few)
 		}
 
 		lines[first].Cut()
@@ -286,13 +287,13 @@ func TestOneQueryASecond(t *testing.T) {
 		takenOver("cut off")
 		lines[first].Heal()
 		mark := asked()
-		natstest.Eventually(t, startLimit, "both go on", func() bool { return asked() > mark+3 })
+		natstest.Eventually(t, startLimit, "both replicas continue", func() bool { return asked() > mark+3 })
 
 		taken := map[*program]int{first: strings.Count(first.err.String(), "acquired leadership")}
 		second.signal(syscall.SIGKILL)
 		takenOver("killed")
 		if waitLeader(t, taken, first) != first {
-			t.Error("nobody took over")
+			t.Error("no replica took over")
 		}
 
 		first.signal(syscall.SIGTERM)
@@ -307,9 +308,9 @@ func TestOneQueryASecond(t *testing.T) {
 	})
 }
 
-// The replica that resolves is gone, and no other is there: its copy goes within 15 s, and a replica that begins then says
-// stale until it has asked.
-func TestNobodyResolves(t *testing.T) {
+// When the only replica stops, its published answer expires within 15 s. A replica that starts
+// later reports stale results until it has queried DNS.
+func TestResolveIsStaleWithoutAResolver(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		n := natstest.Start(t)
 		nc := natstest.Connect(t, n.URL())
@@ -324,13 +325,13 @@ func TestNobodyResolves(t *testing.T) {
 		})
 		kv := openKV(t, nc, "muster_resolved")
 		present := func(key string) bool { _, err := kv.Get(testContext(t), key); return err == nil }
-		natstest.Eventually(t, startLimit, "there are copies", func() bool { return present("mgs") && present("fixed") })
+		natstest.Eventually(t, startLimit, "answers are published", func() bool { return present("mgs") && present("fixed") })
 		p.signal(syscall.SIGKILL)
 		killed := time.Now()
 		s.All(dnstest.ServFail())
-		natstest.Eventually(t, 2*startLimit, "the copies are gone", func() bool { return !present("mgs") && !present("fixed") })
+		natstest.Eventually(t, 2*startLimit, "the published answers are gone", func() bool { return !present("mgs") && !present("fixed") })
 		if gone := time.Since(killed); gone > promisedLimit(15*time.Second) {
-			t.Errorf("the copies stayed for %v", gone)
+			t.Errorf("the published answers stayed for %v", gone)
 		}
 		serveProcess(t, n.URL(), "resolve")
 		f := mustLookup(t, nc, nil, "mgs")

@@ -22,7 +22,7 @@ import (
 // waitText waits until the buffer contains text.
 func (o *syncBuffer) waitText(t *testing.T, text string) {
 	t.Helper()
-	natstest.Eventually(t, startLimit, "it says "+text, func() bool { return strings.Contains(o.String(), text) })
+	natstest.Eventually(t, startLimit, "the output contains "+text, func() bool { return strings.Contains(o.String(), text) })
 }
 
 // idleScript prints its pid, and then the signals that it receives.
@@ -62,7 +62,7 @@ func TestRegister(t *testing.T) {
 			p.signal(syscall.SIGTERM)
 			ends(t, p, 7)
 			if !first.Load() {
-				t.Error("it was not taken out between SIGTERM and the command's end")
+				t.Error("the backend was not deregistered between SIGTERM and the command's exit")
 			}
 			deregistered()
 		},
@@ -106,7 +106,7 @@ func TestRegister(t *testing.T) {
 			p.out.waitText(t, "TERM")
 		},
 		"check-http": func(t *testing.T, service string) {
-			var status atomic.Int32 // 0: it hangs
+			var status atomic.Int32 // 0 makes the handler hang
 			web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if code := int(status.Load()); code != 0 {
 					w.WriteHeader(code)
@@ -150,8 +150,8 @@ func TestRegister(t *testing.T) {
 	}
 }
 
-// expectDeregistration returns a function that waits until backend w1 has asked to be removed, and
-// is gone. The request tells a deregistration from an expired lease.
+// expectDeregistration returns a function that waits until backend w1 has sent a deregistration and
+// is gone. The request distinguishes a deregistration from an expired lease.
 func expectDeregistration(t *testing.T, nc *nats.Conn, service string) (wait func()) {
 	t.Helper()
 	requests, err := nc.SubscribeSync("muster.resolve.deregister." + service + ".w1")

@@ -15,7 +15,8 @@ import (
 	"muster/runtime/natstest"
 )
 
-// They keep their leases as programs do, and for long enough that the replica reads its buckets anew.
+// The backends renew their leases as real programs do, for long enough that the replica rereads its
+// buckets.
 func TestZone_FiveThousandBackends(t *testing.T) {
 	const n = 5000
 	url := natstest.Start(t).URL()

@@ -16,7 +16,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-// nameserver is where a process answers DNS.
+// nameserver is the address on which a process serves DNS.
 type nameserver string
 
 func (p *program) nameserver() nameserver {
@@ -42,15 +42,15 @@ func (s nameserver) query(t testing.TB, transport, name string, kind uint16, edn
 	return m
 }
 
-// dig is the code of the answer for a name, how many records it has, and its extended errors.
+// dig returns the response code for a name, the number of records, and the extended errors.
 func (s nameserver) dig(t testing.TB, name string) string {
 	t.Helper()
 	m := s.query(t, "udp", name, dns.TypeSRV, true)
-	said := fmt.Sprint(dns.RcodeToString[m.Rcode], " ", len(m.Answer))
+	summary := fmt.Sprint(dns.RcodeToString[m.Rcode], " ", len(m.Answer))
 	for _, o := range m.IsEdns0().Option {
-		said += " " + dns.ExtendedErrorCodeToString[o.(*dns.EDNS0_EDE).InfoCode]
+		summary += " " + dns.ExtendedErrorCodeToString[o.(*dns.EDNS0_EDE).InfoCode]
 	}
-	return said
+	return summary
 }
 
 func (s nameserver) waitAnswer(t testing.TB, name, want string) {
@@ -58,7 +58,7 @@ func (s nameserver) waitAnswer(t testing.TB, name, want string) {
 	natstest.Eventually(t, startLimit, name+" is "+want, func() bool { return s.dig(t, name) == want })
 }
 
-func TestZone_AnswersWhatLookupKnows(t *testing.T) {
+func TestZone_MatchesLookup(t *testing.T) {
 	// Go's resolver creates a global channel on first use, which must not belong to a bubble.
 	offline := net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }}
 	_, _, _ = offline.LookupSRV(t.Context(), "", "", "svc.example.")
@@ -84,7 +84,7 @@ func TestZone_AnswersWhatLookupKnows(t *testing.T) {
 			_, all, _ = resolver.LookupSRV(t.Context(), "web", "tcp", "svc.example.")
 			return len(all) == 60 && len(s.query(t, "udp", all[0].Target, dns.TypeAAAA, false).Answer) == 1
 		})
-		natstest.Eventually(t, startLimit, "a client without EDNS is told that there is more", func() bool {
+		natstest.Eventually(t, startLimit, "a client without EDNS gets a truncated answer", func() bool {
 			m := s.query(t, "udp", "web.svc.example.", dns.TypeSRV, false)
 			return m.Truncated && m.IsEdns0() == nil
 		})
@@ -104,7 +104,7 @@ func TestZone_AnswersWhatLookupKnows(t *testing.T) {
 }
 
 // NATS is stopped for much longer than a lease lasts.
-func TestZone_WhileNATSIsAway(t *testing.T) {
+func TestZone_DuringANATSOutage(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		n := natstest.Start(t)
 		s := serveProcess(t, n.URL(), "resolve", "--dns", "127.0.0.1:0").nameserver()
@@ -115,7 +115,7 @@ func TestZone_WhileNATSIsAway(t *testing.T) {
 		const outage = time.Minute
 		n.Stop()
 		stopped := time.Now()
-		natstest.Eventually(t, outage+startLimit, "it is stale to the end", func() bool {
+		natstest.Eventually(t, outage+startLimit, "the answer stays stale until the end", func() bool {
 			<-time.After(500 * time.Millisecond)
 			got := s.dig(t, "web.muster.")
 			if !strings.HasPrefix(got, "NOERROR 1") {

@@ -16,8 +16,8 @@ import (
 	"muster/wire"
 )
 
-// This file is the harness for tests of the rollout function, which changes the agents (workloads)
-// of many hives (hosts) in steps. The tests roll agent "web" from version 1 to version 2.
+// This file is the harness for tests of the rollout function. The tests roll agent "web" from
+// version 1 to version 2.
 
 const (
 	rolloutLimit = 3 * time.Minute // timeout for every wait in a rollout test
@@ -26,7 +26,7 @@ const (
 )
 
 // fakeFleet simulates many hives on one connection. Like real hives, they watch their declarations
-// (desired state) and publish status reports. The fleet records every change of agent "web".
+// and publish reports. The fleet records every change of agent "web".
 type fakeFleet struct {
 	t  testing.TB
 	nc *nats.Conn

@@ -33,7 +33,7 @@ func TestRolloutLong_HundredThousandHives(t *testing.T) {
 	began = time.Now()
 	a.startRollout(`"max_off":1000`)
 	t.Logf("started in %s", time.Since(began))
-	a.waitStatus("a look at all", func(s wire.RolloutStatus) bool { return s.Silent == hives })
+	a.waitStatus("a pass over all hives", func(s wire.RolloutStatus) bool { return s.Silent == hives })
 	js, _ := jetstream.New(a.nc)
 	kv, err := js.KeyValue(testContext(t), wire.BucketRollouts)
 	if err != nil {
@@ -51,7 +51,8 @@ func TestRolloutLong_HundredThousandHives(t *testing.T) {
 	}
 }
 
-// Every report is stale when the server is back, and no hive is taken for a silent one that needs no place.
+// Every report is stale when the server returns. No hive may then be treated as silent and bypass
+// the failure budget.
 func TestRolloutLong_TheServerIsDownUntilReportsAreStale(t *testing.T) {
 	t.Parallel()
 	server := natstest.Start(t)
@@ -64,7 +65,7 @@ func TestRolloutLong_TheServerIsDownUntilReportsAreStale(t *testing.T) {
 	server.Stop()
 	<-time.After(wire.ReportStale + time.Second)
 	server.Up()
-	a.waitStatus("a look at stale reports", func(s wire.RolloutStatus) bool { return s.Silent > 0 })
+	a.waitStatus("a pass over stale reports", func(s wire.RolloutStatus) bool { return s.Silent > 0 })
 	<-time.After(3 * time.Second)
 	away.Store(false)
 	a.waitState(wire.RolloutDone)

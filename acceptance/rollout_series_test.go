@@ -90,7 +90,7 @@ func (a *fakeFleet) put(bucket, key, value string) {
 	}
 }
 
-func TestRollout_BadOnesInARowShareOneBudget(t *testing.T) {
+func TestRollout_ConsecutiveFailuresShareOneBudget(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		a, _ := startSeriesFixture(t, 4, 2, 3, 4, 5)
 		a.roll("v2", webVersion(2), toFail+`,"hives":["h00002"]`, wire.RolloutHalted)
@@ -130,7 +130,7 @@ func TestRollout_LaterOneSupersedes(t *testing.T) {
 		const v5, v6 = `{"web":{"state":"up","config":{"v":5}},"db":{"state":"up"}}`, `{"web":{"state":"up","config":{"v":6}},"db":{"state":"up"}}`
 		a.roll("v5", v5, toFail, wire.RolloutHalted)
 
-		// Neither a rollout of its other agent nor a repeat that fails too takes its place.
+		// Neither a rollout of its other agent nor a failed repeat supersedes it.
 		a.roll("db-too", `{"db":{"state":"paused"}}`, toSucceed, wire.RolloutDone)
 		a.roll("repeat", webVersion(5), toFail, wire.RolloutHalted)
 		a.rollBack("repeat")
@@ -142,7 +142,7 @@ func TestRollout_LaterOneSupersedes(t *testing.T) {
 			t.Errorf("%+v; unfinished: %v", s, a.unfinished())
 		}
 		if code := launch(t, "watch", "rollout", "v5", "--nats", url).waitExit(startLimit); code != 4 {
-			t.Errorf("watch ends with %d", code)
+			t.Errorf("watch exits with %d", code)
 		}
 		for _, op := range []string{"return", "resume"} {
 			if e := a.request("rollout."+op+".v5", "").mustFailWith(t, wire.RolloutState); !strings.Contains(e.Message, "by v6") {
@@ -192,7 +192,8 @@ func TestRollout_RollsBackByValue(t *testing.T) {
 		}
 		a.checkVersions("191")
 
-		// A hive that was skipped for a later rollout is rolled back once that one has returned.
+		// A hive that was skipped for a later rollout is rolled back once that rollout has been
+		// rolled back.
 		a.roll("v6", webVersion(6), toSucceed, wire.RolloutDone)
 		a.roll("v7", webVersion(7), toSucceed+`,"hives":["h00000"]`, wire.RolloutDone)
 		for range 2 {
@@ -229,7 +230,7 @@ func TestRollout_PatchKeepsStatesAndAddresses(t *testing.T) {
 		dry := launch(t, "rollout", "start", "v2", "--nats", url, "--all", "--agents", patch, "--steps", "1,100%", "--dry-run", "-o", "table")
 		if code := dry.waitExit(startLimit); code != 0 || !strings.Contains(dry.out.String(), "config.env.V 1 → 2") ||
 			!strings.Contains(dry.out.String(), "3 hives would change, 1 unchanged") {
-			t.Errorf("the dry run ends with %d: %s%s", code, dry.out, dry.err)
+			t.Errorf("the dry run exits with %d: %s%s", code, dry.out, dry.err)
 		}
 		if got := a.begin("v2", `{"api":{"patch":{"comand":["x"]}}}`, `"dry_run":true`); !strings.Contains(string(got.raw), "did you mean") {
 			t.Errorf("the dry run should warn of the typo: %s", got.raw)
@@ -269,7 +270,7 @@ func TestRollout_SkipsHivesThatLackAFeature(t *testing.T) {
 		}
 		a.checkVersions("11")
 
-		// Upgraded hives get the change, unless somebody has changed them meanwhile.
+		// Upgraded hives get the change, unless they were changed in the meantime.
 		a.request("declare.set.h00000.web", `{"config":{"v":9}}`).mustSucceed(t)
 		a.mu.Lock()
 		for i := range a.hives {

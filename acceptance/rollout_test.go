@@ -22,9 +22,9 @@ func everyFifthBreaks(n int, changed bool, _ time.Duration) string {
 
 func TestRollout_HaltsAndIsResumed(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		var mended atomic.Bool
+		var repaired atomic.Bool
 		a, url, _ := startRolloutFixture(t, 40, func(n int, changed bool, age time.Duration) string {
-			return everyFifthBreaks(n, changed && !mended.Load(), age)
+			return everyFifthBreaks(n, changed && !repaired.Load(), age)
 		})
 		a.startRollout(`"max_off":4,"steps":["1","10%","100%"],"healthy_for":"100ms","deadline":"5s"`)
 		watch := launch(t, "watch", "rollout", "r", "--nats", url)
@@ -33,11 +33,12 @@ func TestRollout_HaltsAndIsResumed(t *testing.T) {
 		}
 		a.checkVersions(strings.Repeat("2", 20) + strings.Repeat("1", 20))
 		if code := watch.waitExit(startLimit); code != 4 || !strings.Contains(watch.out.String(), "done=16/40 failed=4/40") {
-			t.Errorf("watch ends with %d: %s", code, watch.out)
+			t.Errorf("watch exits with %d: %s", code, watch.out)
 		}
 		a.request("rollout.pause.r", "").mustFailWith(t, wire.RolloutState)
 
-		// It has its hives no more, and gets them back only when the other one has ended.
+		// Another rollout takes over one of its hives. It cannot resume or roll back until that one
+		// has ended.
 		a.request("rollout.start.other", rolloutToV2(`"hives":["h00004"]`)).mustDecode(t, &wire.RolloutStarted{})
 		for _, op := range []string{"resume", "return"} {
 			if e := a.request("rollout."+op+".r", "").mustFailWith(t, wire.RolloutState); e.Details["rollout"] != "other" {
@@ -46,9 +47,9 @@ func TestRollout_HaltsAndIsResumed(t *testing.T) {
 		}
 		a.request("rollout.return.other", "").mustDecode(t, &wire.RolloutStatus{})
 		if code := launch(t, "watch", "rollout", "other", "--nats", url).waitExit(rolloutLimit); code != 4 {
-			t.Errorf("watch of one that returns ends with %d", code)
+			t.Errorf("watch of a rollback exits with %d", code)
 		}
-		mended.Store(true)
+		repaired.Store(true)
 		if s := a.rolloutOp("resume"); s.Failed != 0 || s.Message != "" {
 			t.Errorf("resumed: %+v", s)
 		}
@@ -57,13 +58,13 @@ func TestRollout_HaltsAndIsResumed(t *testing.T) {
 		}
 		for name, want := range map[string]int{"r": 0, "unknown": 3} {
 			if code := launch(t, "watch", "rollout", name, "--nats", url).waitExit(startLimit); code != want {
-				t.Errorf("watch of %s ends with %d", name, code)
+				t.Errorf("watch of %s exits with %d", name, code)
 			}
 		}
 	})
 }
 
-func TestRollout_ReturnsAndLeavesWhatOthersDid(t *testing.T) {
+func TestRollout_RollbackPreservesOtherChanges(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		a, _, _ := startRolloutFixture(t, 40, everyFifthBreaks)
 		a.request("rollout.start.r", `{"all":true,"agents":{"web":`+webV2+`,"new":{"state":"up"}},
@@ -78,7 +79,7 @@ func TestRollout_ReturnsAndLeavesWhatOthersDid(t *testing.T) {
 		}
 		a.checkVersions("13" + strings.Repeat("1", 38))
 		if d := a.request("declare.view.h00001", "").mustSucceed(t); d.Agents["new"].State != wire.Offline {
-			t.Errorf("its other agent is not taken back: %+v", d)
+			t.Errorf("its other agent was not rolled back: %+v", d)
 		}
 		var h wire.History
 		if a.request("declare.history.h00002", "").mustDecode(t, &h); len(h.Changes) != 4 || h.Changes[0].Cause != "rollout:r" || len(h.Changes[0].Agents) != 2 {
@@ -108,7 +109,7 @@ func TestRollout_HivesThatFailLateOrFallSilent(t *testing.T) {
 	}
 }
 
-func TestRollout_LeavesAloneAndDoesNotWaitForTheSilent(t *testing.T) {
+func TestRollout_SkipsChangedHivesAndDoesNotWaitForSilentOnes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		var open atomic.Bool
 		a, _, _ := startRolloutFixture(t, 9, func(n int, changed bool, _ time.Duration) string {
@@ -117,7 +118,7 @@ func TestRollout_LeavesAloneAndDoesNotWaitForTheSilent(t *testing.T) {
 		a.request("declare.set.h00002.web", stateBody("destroyed")).mustSucceed(t)
 		a.request("declare.set.h00008.web", webV2).mustSucceed(t)
 		a.startRollout(`"healthy_for":"100ms"`)
-		a.request("declare.set.h00003.web", stateBody("paused")).mustSucceed(t) // and back again: it was changed all the same
+		a.request("declare.set.h00003.web", stateBody("paused")).mustSucceed(t) // and back again, which still counts as a change
 		a.request("declare.set.h00003.web", stateBody("up")).mustSucceed(t)
 		a.request("declare.remove.h00004", `{"confirm":"h00004","force":true}`).mustDecode(t, &wire.HiveRemoved{})
 		if _, err := a.nc.Request(wire.KeySubject(wire.BucketWanted, "h00005"), []byte("{broken"), startLimit); err != nil {
@@ -139,7 +140,7 @@ func TestRollout_LeavesAloneAndDoesNotWaitForTheSilent(t *testing.T) {
 		if silent, last := a.request("declare.view.h00000", "").mustSucceed(t), a.request("declare.view.h00007", "").mustSucceed(t); silent.Revision < last.Revision {
 			t.Error("the silent hive was not the last")
 		}
-		for i := range 256 { // its history forgets the change
+		for i := range 256 { // pushes the change out of the history
 			a.request("declare.set.h00007.db", stateBody([]string{"up", "paused"}[i%2])).mustSucceed(t)
 		}
 		a.rolloutOp("return")
@@ -150,7 +151,7 @@ func TestRollout_LeavesAloneAndDoesNotWaitForTheSilent(t *testing.T) {
 	})
 }
 
-func TestRollout_AskedTwiceAndAtOnce(t *testing.T) {
+func TestRollout_RepeatedAndConcurrentRequests(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		a, _, _ := startRolloutFixture(t, 4, nil)
 		atOnce := func(op func(i int) string, body string) (all string) {
@@ -187,12 +188,12 @@ func TestRollout_AskedTwiceAndAtOnce(t *testing.T) {
 		if all := atOnce(func(int) string { return "return.r" }, ""); strings.Count(all, `"returning"`) != 8 {
 			t.Errorf("returns: %s", all)
 		}
-		a.waitStatus("two returns", func(s wire.RolloutStatus) bool { return s.Back == 2 })
+		a.waitStatus("two rollbacks", func(s wire.RolloutStatus) bool { return s.Back == 2 })
 		a.checkVersions("1111")
 	})
 }
 
-func TestRollout_ChoosesHivesAndUsesNamesAgain(t *testing.T) {
+func TestRollout_SelectsHivesAndReusesNames(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		a, _, _ := startRolloutFixture(t, 3, nil)
 		body := rolloutToV2(`"select":{"zone":"b"},"healthy_for":"1ms"`)
@@ -213,21 +214,21 @@ func TestRollout_ChoosesHivesAndUsesNamesAgain(t *testing.T) {
 		if err := a.nc.PublishMsg(natsPublish("nats pub -H ce-specversion:1.0 -H ce-id:1 -H ce-source:/test -H ce-type:test muster.trigger.rollout.return.r")); err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, rolloutLimit, "a trigger has it return", func() bool { return a.rolloutOp("status").State == wire.RolloutReturned })
+		natstest.Eventually(t, rolloutLimit, "a trigger starts the rollback", func() bool { return a.rolloutOp("status").State == wire.RolloutReturned })
 		a.checkVersions("121")
 
-		// What cannot be read is said, and stays.
+		// An unreadable record is reported and preserved.
 		a.startRollout(`"healthy_for":"30m","deadline":"1h"`)
-		spoil := func(key string) {
+		corrupt := func(key string) {
 			if _, err := a.nc.Request(wire.KeySubject(wire.BucketRollouts, key), []byte("{}"), startLimit); err != nil {
 				t.Fatal(err)
 			}
 		}
 		a.waitStatus("a change", func(s wire.RolloutStatus) bool { return s.WaitingFor == "h00000 to be healthy" })
-		spoil(wire.RolloutBlockKey("r", 0))
+		corrupt(wire.RolloutBlockKey("r", 0))
 		a.rolloutOp("return")
-		a.waitStatus("somebody to mend it", func(s wire.RolloutStatus) bool { return strings.Contains(s.WaitingFor, "_hives.r.0") })
-		spoil("r")
+		a.waitStatus("the record to be repaired", func(s wire.RolloutStatus) bool { return strings.Contains(s.WaitingFor, "_hives.r.0") })
+		corrupt("r")
 		a.request("rollout.start.r", body).mustFailWith(t, wire.CorruptRecord)
 		var list wire.Rollouts
 		if a.request("rollout.list", "").mustDecode(t, &list); len(list.Rollouts) != 1 || list.Rollouts[0].Error != wire.CorruptRecord {
@@ -236,21 +237,21 @@ func TestRollout_ChoosesHivesAndUsesNamesAgain(t *testing.T) {
 	})
 }
 
-// The change is on its way, and reaches declare only after the rollout has returned.
-func TestRollout_CallsOffAChangeThatIsLate(t *testing.T) {
+// A delayed change reaches declare only after the rollout has been rolled back.
+func TestRollout_AbandonsADelayedChange(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
 		declare := serveProcess(t, url, "declare")
 		serveProcess(t, url, "rollout")
-		var well atomic.Bool
-		a := startFakeFleet(t, url, 1, func(int, bool, time.Duration) string { return map[bool]string{false: silent}[well.Load()] })
+		var healthy atomic.Bool
+		a := startFakeFleet(t, url, 1, func(int, bool, time.Duration) string { return map[bool]string{false: silent}[healthy.Load()] })
 		a.startRollout(`"healthy_for":"1ms","deadline":"2h"`)
 		declare.signal(syscall.SIGKILL)
 		declare.waitExit(startLimit)
-		heard, _ := a.nc.SubscribeSync("muster.declare.apply.*")
-		well.Store(true)
-		late, err := heard.NextMsg(rolloutLimit)
-		if err != nil || heard.Unsubscribe() != nil {
+		applies, _ := a.nc.SubscribeSync("muster.declare.apply.*")
+		healthy.Store(true)
+		late, err := applies.NextMsg(rolloutLimit)
+		if err != nil || applies.Unsubscribe() != nil {
 			t.Fatal(err)
 		}
 		a.rolloutOp("return")
@@ -261,7 +262,7 @@ func TestRollout_CallsOffAChangeThatIsLate(t *testing.T) {
 	})
 }
 
-func TestRollout_HoldsMaxOffWhileReplicasAreKilled(t *testing.T) {
+func TestRollout_KeepsTheBudgetWhileReplicasAreKilled(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		rollUnderKills(t, 12, 3, 4)
 	})
@@ -295,11 +296,12 @@ func TestRollout_OutlastsAllItsReplicas(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) { rollOverOutage(t, time.Minute) })
 }
 
-// rollOverOutage has a changed hive be off for longer than its deadline, while nobody drives.
+// rollOverOutage keeps a changed hive out of sync for longer than its deadline, while no replica
+// runs.
 func rollOverOutage(t *testing.T, outage time.Duration) {
-	var well atomic.Bool
+	var healthy atomic.Bool
 	a, url, replicas := startRolloutFixture(t, 4, func(n int, changed bool, _ time.Duration) string {
-		return map[bool]string{true: "starting"}[n == 1 && changed && !well.Load()]
+		return map[bool]string{true: "starting"}[n == 1 && changed && !healthy.Load()]
 	})
 	a.startRollout(`"healthy_for":"300ms","deadline":"8s"`)
 	a.waitStatus("the second hive", func(s wire.RolloutStatus) bool { return s.Done == 1 && s.Off == 1 })
@@ -307,17 +309,18 @@ func rollOverOutage(t *testing.T, outage time.Duration) {
 		p.signal(syscall.SIGKILL)
 	}
 	<-time.After(outage)
-	looks, _ := a.nc.SubscribeSync(wire.KeySubject(wire.BucketRollouts, "r"))
+	passes, _ := a.nc.SubscribeSync(wire.KeySubject(wire.BucketRollouts, "r"))
 	launch(t, "serve", "--nats", url, "--http", "127.0.0.1:0", "declare", "rollout")
-	if _, err := looks.NextMsg(rolloutLimit); err != nil {
+	if _, err := passes.NextMsg(rolloutLimit); err != nil {
 		t.Fatal(err)
 	}
-	well.Store(true)
+	healthy.Store(true)
 	a.waitState(wire.RolloutDone)
 	a.checkPacing(1, 1, 300*time.Millisecond)
 }
 
-// TestRolloutsDocument runs the commands of docs/rollouts.md on the hives of muster up. Of a watch it compares the last line.
+// TestRolloutsDocument runs the commands of docs/rollouts.md on the hives of muster up. For a
+// watch, it compares only the last line.
 func TestRolloutsDocument(t *testing.T) {
 	t.Parallel()
 	url, _ := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir()).waitReady()
@@ -325,9 +328,9 @@ func TestRolloutsDocument(t *testing.T) {
 	for _, s := range readDocCommands(t, "../docs/rollouts.md") {
 		got := runDocCommand(t, s.command, url)
 		if want, cut := strings.CutPrefix(s.output, "…\n"); got != want && !(cut && strings.HasSuffix(got, want)) {
-			t.Fatalf("$ %s\nprints\n%s\nthe page says\n%s", s.command, got, s.output)
+			t.Fatalf("$ %s\nprints\n%s\nthe page shows\n%s", s.command, got, s.output)
 		}
-		if _, hive, declared := strings.Cut(s.command, "declare create "); declared { // as quick as nobody types
+		if _, hive, declared := strings.Cut(s.command, "declare create "); declared { // the test is faster than a person, so it waits for the hive
 			natstest.Eventually(t, startLimit, "the hive follows", func() bool {
 				var status wire.HiveStatus
 				a.request("declare.status."+hive[:2], "").mustDecode(t, &status)

@@ -88,7 +88,7 @@ func TestServerCluster_Revoke(t *testing.T) {
 		c.checkRejected(i, alice, bob, carol)
 	}
 
-	// Whoever controls a node cannot be locked out.
+	// A node's admin cannot be locked out.
 	c.must("user", "revoke", "admin:node1", "--context", c.admin(1))
 	c.checkRejected(0, c.admin(0))
 	c.stop(0, syscall.SIGTERM)
@@ -116,8 +116,8 @@ func TestServerCluster_NoAcknowledgedChangeIsLost(t *testing.T) {
 		}
 		began := time.Now()
 		c.start(step.node)
-		c.waitWhole(operator)
-		t.Logf("%+v: whole after %v", step, time.Since(began))
+		c.waitReplicated(operator)
+		t.Logf("%+v: fully replicated after %v", step, time.Since(began))
 	}
 	load.stop()
 	c.connect(operator, c.onlyNode(0)) // the new disk has the users
@@ -144,5 +144,5 @@ func TestServerCluster_WrongSecret(t *testing.T) {
 	c.nodes[0].waitLog("no contact with " + c.hosts[2])
 	c.stop(2, syscall.SIGTERM)
 	c.start(2)
-	c.waitWhole(c.admin(0))
+	c.waitReplicated(c.admin(0))
 }

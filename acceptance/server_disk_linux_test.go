@@ -285,7 +285,7 @@ func TestServerDisk_OneOfThree(t *testing.T) {
 	checkServing("restarted")
 
 	d.freeAndRecover(c, full, load)
-	c.waitWhole(operator)
+	c.waitReplicated(operator)
 	load.stop()
 	moveLeader(t, admin, wire.BucketStream(wire.BucketWanted), c.hosts[full]) // so that its copy is checked
 	checkStored(t, admin, load.acked())

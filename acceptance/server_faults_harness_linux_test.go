@@ -39,9 +39,9 @@ func (c *serverCluster) checkRejected(i int, contexts ...string) {
 	}
 }
 
-// waitWhole waits until every node holds a current copy of every stream, as an operator does
+// waitReplicated waits until every node holds a current copy of every stream, as an operator does
 // before stopping the next node.
-func (c *serverCluster) waitWhole(context string) {
+func (c *serverCluster) waitReplicated(context string) {
 	c.t.Helper()
 	c.waitReady()
 	natstest.Eventually(c.t, clusterLimit, "status shows three nodes", func() bool {

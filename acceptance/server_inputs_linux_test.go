@@ -15,7 +15,7 @@ func asUTF16(text string) string {
 	return "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(text, "\n", "\r\n"), ""), "\x00") + "\x00"
 }
 
-func TestServer_FilesThatPeopleBring(t *testing.T) {
+func TestServer_AcceptsReformattedInputFiles(t *testing.T) {
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	c.secret = c.writeFile("secret", asUTF16(`"`+c.must("server", "keygen")+"\"\n"))

@@ -120,7 +120,7 @@ func TestServerLimits_LoweredOnThreeNodes(t *testing.T) {
 	c.start(0, "--max-file-store", "1GB")
 	c.waitReady()
 	c.checkFits(1 << 30)
-	c.waitWhole(c.admin(0))
+	c.waitReplicated(c.admin(0))
 }
 
 func TestServerLimits_RestoreIntoThreeSmallNodes(t *testing.T) {

@@ -63,7 +63,7 @@ func TestServerRestore_OneIntoThree(t *testing.T) {
 	load.waitMore(t, 50)
 	load.stop()
 
-	// The backup says "destroyed" for two agents that now have data again.
+	// The backup has the state "destroyed" for two agents that have data again.
 	pids := map[string]int{}
 	for hive := range hives {
 		createAgent(t, nc, hive, "db", pidWriter)
@@ -83,14 +83,14 @@ func TestServerRestore_OneIntoThree(t *testing.T) {
 	three.start(0)
 	three.start(1)
 	restoring := three.start(2, "--restore", one.path("backup"))
-	three.waitWhole(operator)
+	three.waitReplicated(operator)
 	if out := restoring.out.String(); !strings.Contains(out, "revoked since then are valid again") {
 		t.Errorf("the restore printed:\n%s", out)
 	}
 	for i := range three.nodes { // new leaders must not repeat the restored revisions as events
 		three.stop(i, syscall.SIGTERM)
 		three.start(i)
-		three.waitWhole(operator)
+		three.waitReplicated(operator)
 	}
 	admin := three.connect(three.admin(0))
 	createAgent(t, nc, "after", "a", "")
@@ -189,11 +189,11 @@ func TestServerRestore_Interrupted(t *testing.T) {
 	second := newServerCluster(t, 1, 0)
 	second.hosts, second.secret = c.hosts, c.store(0)+"/secret"
 	// NATS rejects the events stream, which comes last.
-	whole := filesUnder(t, c.dir)[c.path("backup")]
-	broken := c.writeFile("broken", editBackup(t, whole, fmt.Sprintf(`"discard":"old","max_age":%d`, 30*24*time.Hour), `"max_age":1`))
+	intact := filesUnder(t, c.dir)[c.path("backup")]
+	broken := c.writeFile("broken", editBackup(t, intact, fmt.Sprintf(`"discard":"old","max_age":%d`, 30*24*time.Hour), `"max_age":1`))
 	second.refused(6, "restore stream "+wire.StreamEvents, second.nodeArgs(0, "--restore", broken)...)
 	second.refused(2, "a restore was interrupted", second.nodeArgs(0)...)
-	second.nodes[0] = second.launchWith(strings.NewReader(whole), nil, second.nodeArgs(0, "--restore", "-")...)
+	second.nodes[0] = second.launchWith(strings.NewReader(intact), nil, second.nodeArgs(0, "--restore", "-")...)
 	second.waitReady()
 	if view := second.asAdmin("declare", "view", "h1"); !strings.Contains(view, `"db"`) {
 		t.Errorf("the declaration: %s", view)

@@ -29,7 +29,7 @@ func TestServer_RefusesWithoutChanges(t *testing.T) {
 	c.refused(6, "in use by another process", c.nodeArgs(0)...)
 	c.stop(0, syscall.SIGTERM)
 
-	whole := filesUnder(t, c.dir)[backup]
+	intact := filesUnder(t, c.dir)[backup]
 	otherSecret, ownSecret := c.writeFile("other", c.must("server", "keygen")), c.store(0)+"/secret"
 	peers := c.hosts[0] + ",127.0.0.1:1,127.0.0.1:2"
 	empty := func(args ...string) []string {
@@ -47,7 +47,7 @@ func TestServer_RefusesWithoutChanges(t *testing.T) {
 		"belongs to a single node":  c.nodeArgs(0, "--peers", peers),
 		"another secret; correct":   c.nodeArgs(0, "--secret-file", otherSecret),
 		"already holds data":        c.nodeArgs(0, "--restore", backup),
-		"truncated or damaged":      empty("--secret-file", ownSecret, "--restore", c.writeFile("cut", whole[:len(whole)-1])),
+		"truncated or damaged":      empty("--secret-file", ownSecret, "--restore", c.writeFile("cut", intact[:len(intact)-1])),
 		"not a backup":              empty("--restore", otherSecret),
 		"cluster with another":      empty("--restore", backup),
 		"--peers needs --secret":    empty("--peers", peers),

@@ -19,7 +19,7 @@ import (
 	"muster/wire"
 )
 
-// clusterFaultTest is the state of TestWhole: three NATS servers, two Muster replicas, and the
+// clusterFaultTest is the state of TestClusterFaults: three NATS servers, two Muster replicas, and the
 // client workloads that run while faults are injected.
 type clusterFaultTest struct {
 	t        *testing.T
@@ -43,7 +43,7 @@ type clusterFaultTest struct {
 
 	callers         []*retryingCaller
 	renewer         leaseRenewer
-	triggered       int // number of triggers (queued requests) published
+	triggered       int // number of triggers published
 	fullBucketHives int // number of hives that fillBucket has tried to declare
 	events          int // number of events that checkEvents read
 

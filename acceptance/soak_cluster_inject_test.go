@@ -19,7 +19,7 @@ import (
 	"muster/wire"
 )
 
-// fault is a failure that TestWhole injects into a cluster of three NATS servers and two Muster
+// fault is a failure that TestClusterFaults injects into a cluster of three NATS servers and two Muster
 // replicas.
 type fault struct {
 	name   string
@@ -105,8 +105,8 @@ func (w *clusterFaultTest) killServer(i int) {
 	s.waitHealthy(len(w.servers))
 }
 
-// freezeReplica freezes a replica for at least 5 s, so that its term as resolve's leader runs out
-// if it has one. It also floods the replica with requests until the server disconnects it as a slow
+// freezeReplica freezes a replica for at least 5 s, so that its term as the resolver expires if it
+// has one. It also floods the replica with requests until the server disconnects it as a slow
 // consumer.
 func (w *clusterFaultTest) freezeReplica(i int) {
 	p := w.replicas[i]

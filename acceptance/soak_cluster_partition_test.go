@@ -19,7 +19,7 @@ import (
 	"muster/wire"
 )
 
-// This file holds the network partition fault of TestWhole, the cluster fault injection test.
+// This file holds the network partition fault of TestClusterFaults.
 
 // partitionDuration is how long the partition lasts after the majority has resumed writing. The
 // isolated server keeps acting as stream leader for 10 to 20 s, while the majority elects a new one

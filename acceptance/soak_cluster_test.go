@@ -13,10 +13,10 @@ import (
 	"muster/runtime/natstest"
 )
 
-// TestWhole runs every kind of caller against three servers and two replicas, and injects each fault at least
+// TestClusterFaults runs every kind of caller against three servers and two replicas, and injects each fault at least
 // once. It then checks that nothing acknowledged is missing, that nothing was applied twice, and that
 // the replies are linearizable. SOAK=1h repeats the faults for an hour, in random order.
-func TestWhole(t *testing.T) {
+func TestClusterFaults(t *testing.T) {
 	soak := soakDuration(t)
 	w := startClusterFaultTest(t)
 	if soak > 0 {

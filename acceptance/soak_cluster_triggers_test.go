@@ -16,8 +16,7 @@ import (
 	"muster/wire"
 )
 
-// This file holds TestWhole's trigger workload and its throughput measurement. A trigger is a
-// request that is queued in a JetStream stream and gets no reply.
+// This file holds the trigger workload and the throughput measurement of TestClusterFaults.
 
 // triggersPerHive is how many triggers go to one hive. Each declares a different agent.
 const triggersPerHive = 200

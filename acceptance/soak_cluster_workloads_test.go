@@ -23,7 +23,7 @@ import (
 	"muster/wire"
 )
 
-// This file holds the client workloads that TestWhole runs while it injects faults. Each workload
+// This file holds the client workloads that TestClusterFaults runs while it injects faults. Each workload
 // loops until the test stops it, and returns an error if Muster violates a guarantee.
 
 // checkHistory returns an error unless the operations are linearizable under model.
@@ -93,8 +93,8 @@ func (w *clusterFaultTest) retryWorkload(i int) func() error {
 	return func() error { return w.loop(50*time.Millisecond, c.round) }
 }
 
-// joinWorkload returns a workload that starts three sleds (machines), and repeatedly joins them
-// into a rack, checks the result and resets the rack.
+// joinWorkload returns a workload that starts three sleds, and repeatedly joins them into a rack,
+// checks the result and resets the rack.
 func (w *clusterFaultTest) joinWorkload(rack string) func() error {
 	return func() error {
 		serials := []string{rack + "1", rack + "2", rack + "3"}

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// This file judges what Muster did to an app, and what it said about it. It uses none of Muster's
-// code or records. The rules are:
+// This file judges what Muster did to an app, and what it reported. It uses none of Muster's code
+// or records. The rules are:
 //
 //   - A serving instance that Muster stops holds a slot until its hive serves again, and no more
 //     slots are held than the budget allows.
@@ -87,7 +87,7 @@ type appClaim struct {
 type operatorEvent struct {
 	at    time.Time
 	hive  string   // "" for all
-	build appBuild // for a request: what the operator asked for; zero for a return to something older
+	build appBuild // for a request: what the operator asked for; zero for a rollback
 }
 
 // appJudge holds the evidence about one app.

@@ -120,8 +120,7 @@ func (o *observer) catchUp() {
 
 var versionVariable = regexp.MustCompile(`"VERSION":"([^"]+)"`)
 
-// onDeclaration handles one revision of a hive's declaration (desired state), and checks the
-// failure budget.
+// onDeclaration handles one revision of a hive's declaration, and checks the failure budget.
 func (o *observer) onDeclaration(m jetstream.Msg) {
 	var d wire.Declaration
 	if err := json.Unmarshal(m.Data(), &d); err != nil {

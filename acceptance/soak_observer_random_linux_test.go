@@ -49,7 +49,8 @@ func TestObserver_RandomIncidents(t *testing.T) {
 	}
 }
 
-// randomIncidents is an operator on a bad day. The seed alone decides what it does.
+// randomIncidents is an operator that issues random commands and faults. The seed alone decides
+// which.
 type randomIncidents struct {
 	*appOperator
 	random  *rand.Rand

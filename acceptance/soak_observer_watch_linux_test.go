@@ -18,8 +18,8 @@ import (
 	"time"
 )
 
-// appWatcher collects the evidence for an [appJudge]: responses to its own HTTP requests, the process
-// table, the app's journal of starts and signals, and what status says.
+// appWatcher collects the evidence for an [appJudge]: responses to its own HTTP requests, the
+// process table, the app's journal of starts and signals, and the app's status.
 type appWatcher struct {
 	*webFleet
 	world string // see webapp

@@ -12,7 +12,7 @@ import (
 	"muster/wire"
 )
 
-// leasedBackend is a workload of TestInAnyOrder: a well-behaved backend of service "web". It renews
+// leasedBackend is a workload of TestRandomFaults: a well-behaved backend of service "web". It renews
 // its lease every second and retries promptly on failure, so a fresh lookup result must always list
 // it.
 type leasedBackend struct {

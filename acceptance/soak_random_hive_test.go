@@ -15,7 +15,7 @@ import (
 	"muster/wire"
 )
 
-// scriptedHive is a `muster hive` process in TestInAnyOrder. It applies its agents' desired states
+// scriptedHive is a `muster hive` process in TestRandomFaults. It applies its agents' desired states
 // with onChangeScript, so each agent's actual state is the content of a file.
 type scriptedHive struct {
 	name string

@@ -15,7 +15,7 @@ import (
 	"muster/wire"
 )
 
-// actor is a process that TestInAnyOrder injects faults into: the NATS server, a replica, a hive or
+// actor is a process that TestRandomFaults injects faults into: the NATS server, a replica, a hive or
 // a sled.
 type actor struct {
 	*program

@@ -12,7 +12,7 @@ import (
 	"muster/wire"
 )
 
-// operator is a workload of TestInAnyOrder that changes the desired states of one hive's agents,
+// operator is a workload of TestRandomFaults that changes the desired states of one hive's agents,
 // one request at a time. It waits up to callerTimeout for each reply, and may retry any earlier
 // request later with the same request id.
 type operator struct {

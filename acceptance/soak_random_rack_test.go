@@ -14,8 +14,8 @@ import (
 	"muster/wire"
 )
 
-// rackWorkload is a workload of TestInAnyOrder. It sends random start, complete and reset requests
-// for rack r1, which has three sleds (machines), and retries earlier requests at random.
+// rackWorkload is a workload of TestRandomFaults. It sends random start, complete and reset
+// requests for rack r1, which has three sleds, and retries earlier requests at random.
 type rackWorkload struct {
 	test   *randomFaultTest
 	random *rand.Rand
@@ -23,7 +23,7 @@ type rackWorkload struct {
 	sent   []request // candidates for retries
 
 	lastReply    parsedReply // latest reply that the request method received
-	generation   uint64      // network config generation of the last completed join
+	generation   uint64      // generation of the last completed join
 	lastVerified time.Time   // when verify last finished
 }
 

@@ -14,10 +14,9 @@ import (
 )
 
 // This file reads stored revisions and events straight from JetStream, for the checks of
-// TestInAnyOrder.
+// TestRandomFaults.
 
-// storedRevision is one revision of a hive's declaration (desired state), with the request that
-// wrote it.
+// storedRevision is one revision of a declaration, with the request that wrote it.
 type storedRevision struct {
 	revision  uint64
 	time      time.Time

@@ -16,7 +16,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-// TestInAnyOrder injects random, overlapping faults into a whole deployment. Replicas, hives and
+// TestRandomFaults injects random, overlapping faults into a whole deployment. Replicas, hives and
 // sleds are killed, frozen and partitioned. The NATS server is killed or frozen, runs out of
 // storage, or loses its most recent writes. A sled loses its store. Throughout, clients send
 // requests and retry old ones at arbitrary later times.
@@ -26,7 +26,7 @@ import (
 //
 // RAPID_SEED selects the sequence of faults. By default the seed is random, and is logged. SOAK=1h
 // repeats rounds for an hour.
-func TestInAnyOrder(t *testing.T) {
+func TestRandomFaults(t *testing.T) {
 	soak := soakDuration(t)
 	seed, err := strconv.ParseUint(os.Getenv("RAPID_SEED"), 10, 64)
 	if err != nil {
@@ -54,7 +54,7 @@ func TestInAnyOrder(t *testing.T) {
 // stepsPerRound is the number of random steps in a round. Without SOAK there is one round.
 const stepsPerRound = 12
 
-// randomFaultTest is the state of TestInAnyOrder: one NATS server, the Muster processes, and the
+// randomFaultTest is the state of TestRandomFaults: one NATS server, the Muster processes, and the
 // client workloads. The files soak_random_*_test.go hold the faults, the workloads and the
 // checks.
 type randomFaultTest struct {

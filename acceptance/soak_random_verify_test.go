@@ -9,7 +9,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-// This file ends a round of TestInAnyOrder: it heals all faults and checks the invariants.
+// This file ends a round of TestRandomFaults: it heals all faults and checks the invariants.
 
 // healAll ends every fault and waits until Muster has recovered.
 func (d *randomFaultTest) healAll() {

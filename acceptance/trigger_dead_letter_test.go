@@ -52,10 +52,10 @@ func TestTriggersEndInMusterDead(t *testing.T) {
 		burned int
 		code   wire.Code
 	}{
-		"outlives its time every time":   {19, wire.DeadlineExceeded},
-		"kills its worker every time":    {20, wire.Internal},
-		"was delivered even more often":  {25, wire.Internal},
-		"has deliveries left, and lives": {18, ""},
+		"exceeds its deadline every time": {19, wire.DeadlineExceeded},
+		"kills its worker every time":     {20, wire.Internal},
+		"was delivered even more often":   {25, wire.Internal},
+		"has deliveries left, and lives":  {18, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -67,7 +67,7 @@ func TestTriggersEndInMusterDead(t *testing.T) {
 				b.nakRepeatedly(c.burned)
 				r := startReplica(t, withReadLatency(t, s.URL()), "declare")
 				if c.code == "" {
-					natstest.Eventually(t, startLimit, "it is retried", func() bool { return triggersOf(t, r, "retried") >= 1 })
+					natstest.Eventually(t, startLimit, "the trigger is retried", func() bool { return triggersOf(t, r, "retried") >= 1 })
 					if len(b.deadLetters()) != 0 || b.pending() != 1 {
 						t.Errorf("%d dead, %d left", len(b.deadLetters()), b.pending())
 					}
@@ -84,15 +84,15 @@ func TestTriggersEndInMusterDead(t *testing.T) {
 					h.Get("Muster-Stream-Sequence") != strconv.FormatUint(seq, 10) {
 					t.Errorf("%s %v %s", dead[0].Subject, h, dead[0].Data)
 				}
-				natstest.Eventually(t, startLimit, "it is counted once", func() bool { return triggersOf(t, r, "dead") == 1 })
+				natstest.Eventually(t, startLimit, "the dead letter is counted once", func() bool { return triggersOf(t, r, "dead") == 1 })
 			})
 		})
 	}
 }
 
-// MUSTER_DEAD takes nothing for a while. Triggers that die then hold up no others, and are there afterwards with the reason
-// that they died of, also when the replica ends meanwhile.
-func TestTriggersDieWhileMusterDeadIsFull(t *testing.T) {
+// MUSTER_DEAD rejects writes for a while. Triggers that fail meanwhile block no others, and are
+// dead-lettered afterwards with their original error, even if the replica stops in between.
+func TestTriggersFailWhileMusterDeadIsFull(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare").stop()
@@ -114,7 +114,7 @@ func TestTriggersDieWhileMusterDeadIsFull(t *testing.T) {
 			natstest.Eventually(t, startLimit, agent+" is dead", func() bool { return b.pending() == 0 })
 			dead := b.deadLetters()
 			if last := dead[len(dead)-1]; !strings.HasSuffix(last.Subject, agent) || last.Header.Get("Muster-Error-Code") != string(want) {
-				t.Errorf("dead is %s of %s, want %s of %s", last.Subject, last.Header.Get("Muster-Error-Code"), agent, want)
+				t.Errorf("the dead letter is %s of %s, want %s of %s", last.Subject, last.Header.Get("Muster-Error-Code"), agent, want)
 			}
 		}
 		b.trigger("declare.set.h1.late", `{"specversion":"1.0","id":"1","source":"/full","type":"t","data":{"state":"up"}}`, "Muster-Timeout", "1us")
@@ -140,8 +140,9 @@ func TestTriggersDieWhileMusterDeadIsFull(t *testing.T) {
 	})
 }
 
-// To each trigger subject what is sent to endpoints as garbage: all end as InvalidRequest, and nothing else is hurt.
-func TestGarbageAsTriggersIsDead(t *testing.T) {
+// Invalid bodies on every trigger subject are dead-lettered as InvalidRequest, with no other
+// effect.
+func TestInvalidTriggersAreDeadLettered(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		p := serveProcess(t, s.URL(), "declare", "join", "resolve")

@@ -19,7 +19,8 @@ import (
 	"muster/wire"
 )
 
-// The function is killed after its write and before its ack: from the moment its write was passed on it hears nothing.
+// The replica is killed between its write and its ack. It receives nothing once the write has been
+// forwarded.
 func TestTriggerIsAppliedOnce_KilledBetweenWriteAndAck(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -60,14 +61,14 @@ func TestTriggerIsAppliedOnce_KilledBetweenWriteAndAck(t *testing.T) {
 	})
 }
 
-// JetStream answers the function nothing for 10 s, while triggers arrive at it.
-func TestTriggersWaitWhileJetStreamIsAway(t *testing.T) {
+// JetStream does not reply to the replica for 10 s, while triggers keep arriving.
+func TestTriggersWaitDuringAJetStreamOutage(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		line := natstest.StartProxy(t, s.URL())
 		startReplica(t, line.URL(), "declare")
 		b := newTriggerClient(t, s.URL())
-		told := recordAcks(t, b.nc)
+		acks := recordAcks(t, b.nc)
 		line.HoldToClient(func(m []byte) bool {
 			words := strings.Fields(string(m[:min(len(m), 200)]))
 			return len(words) > 1 && strings.HasSuffix(words[0], "MSG") && strings.HasPrefix(words[1], "_INBOX")
@@ -88,10 +89,10 @@ func TestTriggersWaitWhileJetStreamIsAway(t *testing.T) {
 		if len(b.deadLetters()) > 0 {
 			t.Errorf("%d are dead", len(b.deadLetters()))
 		}
-		told.mu.Lock()
-		defer told.mu.Unlock()
+		acks.mu.Lock()
+		defer acks.mu.Unlock()
 		tried := 0
-		for seq, all := range told.bySequence {
+		for seq, all := range acks.bySequence {
 			for i := range all {
 				tried = max(tried, all[i].deliveries)
 				if i == 0 {
@@ -109,9 +110,9 @@ func TestTriggersWaitWhileJetStreamIsAway(t *testing.T) {
 	})
 }
 
-// Events and triggers flow while a replica is killed, the durable and the events stream are deleted, and the broker is
-// restarted. Each trigger is applied once, and its event is there.
-func TestTriggersSurviveWhatHappensToThem(t *testing.T) {
+// Events and triggers flow while a replica is killed, the durable and the events stream are
+// deleted, and NATS is restarted. Each trigger is applied once, and has its event.
+func TestTriggersSurviveKillsDeletionsAndRestarts(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		replicas := []*program{serveProcess(t, s.URL(), "declare"), serveProcess(t, s.URL(), "declare")}
@@ -127,7 +128,7 @@ func TestTriggersSurviveWhatHappensToThem(t *testing.T) {
 						Subject: fmt.Sprintf("muster.trigger.declare.set.h%d-%d.a", i, n/100), // a bucket keeps 256 revisions of a hive
 						Data:    fmt.Appendf(nil, `{"specversion":"1.0","id":"%d-%d","source":"/flow","type":"t","data":{"state":%q}}`, i, n, []string{"up", "paused"}[n%2]),
 					}
-					for flowing.Err() == nil { // at least once; the id makes it once
+					for flowing.Err() == nil { // at-least-once publishing, deduplicated by id
 						if _, err := b.nc.RequestMsg(m, time.Second); err == nil {
 							sent.Add(1)
 							break
@@ -175,7 +176,7 @@ func TestTriggersSurviveWhatHappensToThem(t *testing.T) {
 			causes[cause] = true
 			revisions["muster.event.hive."+strings.TrimPrefix(m.Subject, "$KV.muster_wanted.")]++
 		}
-		natstest.Eventually(t, startLimit, "the events of all revisions are there again", func() bool {
+		natstest.Eventually(t, startLimit, "every revision has an event again", func() bool {
 			events := map[string]uint64{}
 			s, err := b.js.Stream(testContext(t), "MUSTER_EVENTS")
 			if err == nil {
@@ -190,8 +191,9 @@ func TestTriggersSurviveWhatHappensToThem(t *testing.T) {
 	})
 }
 
-// Whose settings the durable has is defined: those that it was made with. Who would have others says so.
-func TestTriggersDurableIsLeftAsItIs(t *testing.T) {
+// A replica never changes the settings of an existing durable. Its readiness check reports any
+// difference.
+func TestTriggersDurableKeepsItsSettings(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		r := startReplica(t, s.URL(), "declare")
@@ -207,12 +209,12 @@ func TestTriggersDurableIsLeftAsItIs(t *testing.T) {
 			t.Fatal(err)
 		}
 		natstest.Eventually(t, startLimit, "readiness names the difference", func() bool { return strings.Contains(r.failingCheck(testContext(t)), "ack_wait is 1m17s, not 10s") })
-		b.event("declare.set.h1.a", "1", `{"state":"up"}`) // it works on
+		b.event("declare.set.h1.a", "1", `{"state":"up"}`) // triggers are still applied
 		b.waitDrained()
 		if c, err = b.js.Consumer(testContext(t), "MUSTER_TRIGGERS", name); err != nil || c.CachedInfo().Config.AckWait != 77*time.Second {
-			t.Errorf("it was changed: %v", err)
+			t.Errorf("the durable was changed: %v", err)
 		}
-		// Somebody else's consumer stands in the way.
+		// A foreign consumer blocks the durable.
 		if _, err := b.js.CreateConsumer(testContext(t), "MUSTER_TRIGGERS", jetstream.ConsumerConfig{Durable: "THIEF", FilterSubject: "muster.trigger.*.set.>"}); err == nil {
 			t.Error("another consumer may take our triggers")
 		}
@@ -224,7 +226,7 @@ func TestTriggersDurableIsLeftAsItIs(t *testing.T) {
 			t.Fatal(err)
 		}
 		again := connectReplica(t, s.URL(), "declare")
-		natstest.Eventually(t, startLimit, "readiness names the other one", func() bool { return strings.Contains(again.failingCheck(testContext(t)), "THIEF") })
+		natstest.Eventually(t, startLimit, "readiness names the foreign consumer", func() bool { return strings.Contains(again.failingCheck(testContext(t)), "THIEF") })
 		mustRequest(t, b.nc, "muster.declare.set.h1.a", stateBody("paused")).mustSucceed(t) // requests are served
 		if err := b.js.DeleteConsumer(testContext(t), "MUSTER_TRIGGERS", "THIEF"); err != nil {
 			t.Fatal(err)

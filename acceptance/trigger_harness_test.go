@@ -10,8 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// ackLog records the JetStream acknowledgements that replicas send for triggers, which are requests
-// queued in the MUSTER_TRIGGERS stream.
+// ackLog records the JetStream acknowledgements that replicas send for triggers.
 type ackLog struct {
 	mu         sync.Mutex
 	bySequence map[uint64][]ackRecord // by the trigger's stream sequence

@@ -31,7 +31,7 @@ func newTriggerClient(t testing.TB, url string) *triggerClient {
 	return &triggerClient{t, nc, js}
 }
 
-// trigger publishes a trigger with headers, names and values in turn, and returns its sequence in the stream.
+// trigger publishes a trigger and returns its stream sequence. headers alternates names and values.
 func (b *triggerClient) trigger(subject, body string, headers ...string) uint64 {
 	b.t.Helper()
 	m := &nats.Msg{Subject: "muster.trigger." + subject, Data: []byte(body), Header: nats.Header{}}
@@ -45,7 +45,7 @@ func (b *triggerClient) trigger(subject, body string, headers ...string) uint64 
 	return ack.Sequence
 }
 
-// event publishes a trigger in the plainest form.
+// event publishes a trigger in its simplest form.
 func (b *triggerClient) event(subject, id, data string) uint64 {
 	b.t.Helper()
 	return b.trigger(subject, `{"specversion":"1.0","id":"`+id+`","source":"/test","type":"t","data":`+data+`}`)
@@ -59,10 +59,10 @@ func (b *triggerClient) state(stream string) jetstream.StreamState {
 	return b.stream(stream).CachedInfo().State
 }
 
-// stream looks at a stream. One whose leader has just died answers nothing, so it is asked again.
+// stream looks up a stream. It retries, because a stream whose leader has just died does not reply.
 func (b *triggerClient) stream(name string) (s jetstream.Stream) {
 	b.t.Helper()
-	natstest.Eventually(b.t, recoveryLimit, name+" tells about itself", func() bool {
+	natstest.Eventually(b.t, recoveryLimit, name+" returns its info", func() bool {
 		once, cancel := context.WithTimeout(testContext(b.t), 3*time.Second)
 		defer cancel()
 		var err error
@@ -81,7 +81,8 @@ func (b *triggerClient) waitDrained() {
 // deadLetters returns the dead-lettered triggers.
 func (b *triggerClient) deadLetters() []*nats.Msg { return b.all("MUSTER_DEAD") }
 
-// all is what a stream holds, as a consumer delivers it: to ask for one message after the other takes seconds.
+// all returns a stream's messages. It uses a consumer, because requesting them one by one takes
+// seconds.
 func (b *triggerClient) all(stream string) (msgs []*nats.Msg) {
 	b.t.Helper()
 	pending := b.state(stream).Msgs
@@ -136,7 +137,7 @@ func TestTriggersInEveryForm(t *testing.T) {
 	})
 }
 
-// What a trigger caused says so: the event of its revision has the trigger's id, its request id, and its trace.
+// The event of a trigger's revision carries the trigger's id, request id and trace.
 func TestTriggerCausesAnEvent(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -149,11 +150,11 @@ func TestTriggerCausesAnEvent(t *testing.T) {
 		if err := b.nc.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		startReplica(t, s.URL(), "declare") // meanwhile all servers hear of the subscription
+		startReplica(t, s.URL(), "declare") // meanwhile the subscription propagates to all servers
 		b.trigger("declare.set.h1.a", `{"state":"up"}`, "ce-specversion", "1.0", "ce-id", "or%C3%A9 1", "ce-source", "/deploy", "ce-type", "t", "ce-traceparent", trace)
 		m, err := plain.NextMsg(startLimit)
 		if err != nil {
-			t.Fatalf("no event is heard: %v", err)
+			t.Fatalf("no event arrived: %v", err)
 		}
 		for name, want := range map[string]string{
 			"ce-causationid": "or%C3%A9%201", "ce-traceparent": trace, "ce-subject": "h1", "ce-source": "/muster/muster_wanted",
@@ -171,7 +172,7 @@ func TestTriggerCausesAnEvent(t *testing.T) {
 		if m, err = plain.NextMsg(startLimit); err != nil || m.Header.Get("ce-requestid") != "mine" || m.Header.Get("ce-traceparent") != trace || m.Header.Get("ce-causationid") != "" {
 			t.Errorf("%v: %v", err, m.Header)
 		}
-		// OpenTelemetry writes its header as HTTP has it, and NATS keeps the letter case.
+		// OpenTelemetry uses HTTP's canonical header case, which NATS preserves.
 		mustRequest(t, b.nc, "muster.declare.set.h1.a", stateBody("up"), "muster-request-id", "other", "Traceparent", trace).mustSucceed(t)
 		if m, err = plain.NextMsg(startLimit); err != nil || m.Header.Get("ce-requestid") != "other" || m.Header.Get("ce-traceparent") != trace {
 			t.Errorf("%v: %v", err, m.Header)
@@ -180,7 +181,7 @@ func TestTriggerCausesAnEvent(t *testing.T) {
 		if m, err = plain.NextMsg(startLimit); err != nil || m.Header.Get("ce-causationid") != "5" || m.Header.Get("ce-traceparent") != trace {
 			t.Errorf("%v: %v", err, m.Header)
 		}
-		if b.state("MUSTER_EVENTS").Msgs != 4 { // the memos are no events
+		if b.state("MUSTER_EVENTS").Msgs != 4 { // idempotency records produce no events
 			t.Errorf("%+v", b.state("MUSTER_EVENTS"))
 		}
 	})
@@ -200,8 +201,8 @@ func TestTriggersThatCanNeverSucceed(t *testing.T) {
 			{"no op", "declare.frob.h1", `{}`, wire.InvalidRequest},
 			{"a name too many", "declare.set.h1.a.b", `{"state":"up"}`, wire.InvalidRequest},
 			{"a body with a typo", "declare.set.h1.a", `{"stat":"up"}`, wire.InvalidRequest},
-			{"a state that stands against it", "declare.set.h1.gone", `{"state":"up"}`, wire.AgentDestroyed},
-			{"a revision that is over", "declare.set.h1.a", `{"state":"up","if_revision":99}`, wire.RevisionMismatch},
+			{"a destroyed agent", "declare.set.h1.gone", `{"state":"up"}`, wire.AgentDestroyed},
+			{"a revision mismatch", "declare.set.h1.a", `{"state":"up","if_revision":99}`, wire.RevisionMismatch},
 		} {
 			seq := b.event(c.subject, "never-"+strconv.Itoa(i), c.data)
 			var dead *nats.Msg
@@ -223,7 +224,7 @@ func TestTriggersThatCanNeverSucceed(t *testing.T) {
 	})
 }
 
-// triggersOf is what the metrics count of triggers with an outcome.
+// triggersOf returns the metric that counts the triggers with an outcome.
 func triggersOf(t testing.TB, r *replica, outcome string) float64 {
 	t.Helper()
 	families, err := r.reg.Gather()
@@ -246,7 +247,8 @@ func triggersOf(t testing.TB, r *replica, outcome string) float64 {
 	return 0
 }
 
-// The same event, published twice and delivered however often, is applied once; what changed in between stays.
+// A trigger that is published twice and delivered repeatedly is applied once. Changes in between
+// are preserved.
 func TestTriggerIsAppliedOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -263,14 +265,14 @@ func TestTriggerIsAppliedOnce(t *testing.T) {
 		b.event("declare.set.h1.a", "once", `{"state":"offline"}`) // another body under the same id
 		natstest.Eventually(t, startLimit, "it is dead", func() bool { return len(b.deadLetters()) == 1 })
 		if code := b.deadLetters()[0].Header.Get("Muster-Error-Code"); code != string(wire.RequestIDReused) {
-			t.Errorf("dead of %s", code)
+			t.Errorf("dead-lettered with %s", code)
 		}
 	})
 }
 
-// The stream of triggers is made anew while a replica runs: its first trigger has the number of one that died before, and
-// is buried beside it.
-func TestTriggersOfAStreamMadeAnew(t *testing.T) {
+// The stream of triggers is recreated while a replica runs. Its first trigger has the same sequence
+// as an earlier dead letter, and both dead letters are kept.
+func TestTriggersOfARecreatedStream(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		startReplica(t, s.URL(), "declare")
@@ -293,7 +295,7 @@ func TestTriggersOfAStreamMadeAnew(t *testing.T) {
 	})
 }
 
-// A stream that is deleted is made again, but not while the server may still be removing its files.
+// A deleted stream is recreated, but not while the server may still be removing its files.
 func TestTriggersOfAStreamThatWasDeleted(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -301,23 +303,23 @@ func TestTriggersOfAStreamThatWasDeleted(t *testing.T) {
 		b := newTriggerClient(t, s.URL())
 		for _, id := range []string{"a", "b", "c"} {
 			b.event("declare.set.h1."+id, id, `{"state":"up"}`)
-			natstest.Eventually(t, startLimit, "it is done", func() bool { return b.pending() == 0 })
+			natstest.Eventually(t, startLimit, "the trigger is applied", func() bool { return b.pending() == 0 })
 			deleted := time.Now()
 			if err := b.js.DeleteStream(testContext(t), wire.StreamTriggers); err != nil {
 				t.Fatal(err)
 			}
-			natstest.Eventually(t, startLimit, "it is there again", func() bool {
+			natstest.Eventually(t, startLimit, "the stream is recreated", func() bool {
 				_, err := b.js.Stream(testContext(t), wire.StreamTriggers)
 				return err == nil
 			})
 			if after := b.stream(wire.StreamTriggers).CachedInfo().Created.Sub(deleted); after < 300*time.Millisecond {
-				t.Fatalf("made again after %v", after)
+				t.Fatalf("recreated after %v", after)
 			}
 		}
 	})
 }
 
-// A foreign stream that takes triggers stands in the way of ours, and is named.
+// A foreign stream on the trigger subjects blocks Muster's stream, and readiness names it.
 func TestTriggersTakenByAForeignStream(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		b := newTriggerClient(t, natstest.Start(t).URL())
@@ -325,7 +327,7 @@ func TestTriggersTakenByAForeignStream(t *testing.T) {
 			t.Fatal(err)
 		}
 		r := connectReplica(t, b.nc.ConnectedUrl(), "declare")
-		natstest.Eventually(t, startLimit, "readiness names it", func() bool {
+		natstest.Eventually(t, startLimit, "readiness names the foreign stream", func() bool {
 			return strings.Contains(r.failingCheck(testContext(t)), "stream THIEF captures muster.trigger.>")
 		})
 		if err := b.js.DeleteStream(testContext(t), "THIEF"); err != nil {

@@ -13,9 +13,9 @@ import (
 	"muster/runtime/natstest"
 )
 
-// Triggers that are for no function are dead like others, once, whichever functions run and however many replicas see them. One
-// for a function that does not run waits.
-func TestStraysAreDead(t *testing.T) {
+// A trigger for an unknown function is dead-lettered once, whichever functions run and however many
+// replicas see it. A trigger for a known function that is not running stays queued.
+func TestUnroutableTriggersAreDeadLettered(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		replicas := []*replica{startReplica(t, s.URL(), "declare"), startReplica(t, s.URL(), "declare")}
@@ -46,8 +46,9 @@ func TestStraysAreDead(t *testing.T) {
 	})
 }
 
-// A process is killed when it has published the letter and before it has deleted the trigger: another one ends with one letter.
-func TestStray_KilledBetweenLetterAndDelete(t *testing.T) {
+// A replica is killed after publishing the dead letter and before deleting the trigger. The next
+// replica finishes without a second dead letter.
+func TestUnroutableTrigger_KilledBetweenDeadLetterAndDelete(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		line := natstest.StartProxy(t, s.URL())
@@ -59,7 +60,7 @@ func TestStray_KilledBetweenLetterAndDelete(t *testing.T) {
 		})
 		b := newTriggerClient(t, s.URL())
 		b.trigger("nosuch.op", "body")
-		natstest.Eventually(t, startLimit, "the letter is there", func() bool { return len(b.deadLetters()) == 1 })
+		natstest.Eventually(t, startLimit, "the dead letter is stored", func() bool { return len(b.deadLetters()) == 1 })
 		p.signal(syscall.SIGKILL)
 		p.waitExit(5 * time.Second)
 		if b.pending() != 1 {
@@ -73,8 +74,8 @@ func TestStray_KilledBetweenLetterAndDelete(t *testing.T) {
 	})
 }
 
-// Triggers that wait for their function are counted, and looked through only when one is among them that is for none.
-func TestStrays_AreLookedForOnlyWhenThereAre(t *testing.T) {
+// Queued triggers are only counted. The replica scans them only if one is unroutable.
+func TestUnroutableTriggers_AreScannedOnlyIfOneExists(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		serveProcess(t, s.URL(), "join").killAndCheckLog() // its durable stays
@@ -93,11 +94,11 @@ func TestStrays_AreLookedForOnlyWhenThereAre(t *testing.T) {
 			looked.Add(int64(bytes.Count(data, []byte(`"subjects_filter":"muster.trigger.`))))
 		})
 		startReplica(t, line.URL(), "declare")
-		natstest.Eventually(t, startLimit, "they are counted three times", func() bool { return counted.Load() >= 3 })
+		natstest.Eventually(t, startLimit, "the triggers are counted three times", func() bool { return counted.Load() >= 3 })
 		if n := looked.Load(); n > 0 {
-			t.Errorf("looked through %d times, and there is nothing to find", n)
+			t.Errorf("scanned %d times without an unroutable trigger", n)
 		}
 		b.trigger("nosuch.op", "")
-		natstest.Eventually(t, startLimit, "the stray is dead", func() bool { return len(b.deadLetters()) == 1 && b.pending() == many })
+		natstest.Eventually(t, startLimit, "the unroutable trigger is dead-lettered", func() bool { return len(b.deadLetters()) == 1 && b.pending() == many })
 	})
 }
