@@ -8,8 +8,7 @@ import (
 	"muster/wire"
 )
 
-// AppCalls is the client of the app function. An app is one agent (workload) that runs on every hive
-// (managed host) with certain labels. Create one with [App].
+// AppCalls is the client of the app function. Create one with [App].
 //
 // A call that changes an app returns once the change is stored. Poll [AppCalls.Status] for its progress.
 type AppCalls struct{ f function }

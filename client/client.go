@@ -1,14 +1,16 @@
-// Package client calls Muster, a fleet control plane, over a NATS connection: one from
-// [Connect], or your own. Requests and replies are the types of package [muster/wire].
+// Package client calls Muster, a fleet control plane, over a NATS connection: one from [Connect], or
+// your own. Requests and replies are the types of package [muster/wire]. The repository's
+// docs/concepts.md defines the terms.
 //
-// Muster consists of five services, called functions. Each has a client with one method per
-// operation:
+// Each built-in function has a client with one method per op:
 //
-//   - [Declare] sets the desired state of agents (workloads) on hives (managed hosts).
+//   - [Declare] sets the desired state of agents on hives.
 //   - [Rollout] applies one change to many hives, a few at a time.
+//   - [App] keeps an agent on every hive that a selector matches.
+//   - [File] and [Secret] store what agents' configs refer to.
 //   - [Resolve] provides service discovery.
-//   - [Join] adds racks of servers to the cluster.
-//   - [Registry] lists the functions that users have written, which [Call] calls.
+//   - [Join] adds racks to the fleet.
+//   - [Registry] lists the custom functions, which [Call] calls.
 //
 // For example, this call declares that the agent "web" should run on the hive "h1":
 //
@@ -64,19 +66,19 @@ func WithRequestID(ctx context.Context, id string) context.Context {
 	return context.WithValue(ctx, requestIDKey{}, id)
 }
 
-// function addresses one of Muster's services over a NATS connection.
+// function addresses one of Muster's functions over a NATS connection.
 type function struct {
 	nc   *nats.Conn
 	name string // as in the subject muster.<name>.<op>
 }
 
-// read is like call for an operation that changes nothing, and is therefore always safe to resend.
+// read is like call for an op that changes nothing, and is therefore always safe to resend.
 func read[Reply any](ctx context.Context, f function, op string, body any, ids ...string) (*Reply, error) {
 	return call[Reply](resend.Allow(ctx, f.name+"."+op), f, op, body, ids...)
 }
 
-// call sends body to the operation op of f and decodes the reply. ids are the names that the
-// operation acts on, such as a hive and an agent; they follow op in the subject.
+// call sends body to an op of f and decodes the reply. ids are the names that the op acts on, such
+// as a hive and an agent; they follow op in the subject.
 func call[Reply any](ctx context.Context, f function, op string, body any, ids ...string) (*Reply, error) {
 	for _, id := range ids {
 		if err := wire.CheckName("name", id); err != nil { // A dot or wildcard would change the subject.

@@ -8,9 +8,8 @@ import (
 	"muster/internal/dial"
 )
 
-// Connect connects to NATS with a context, which holds the servers, their CA and a user's key.
-// `muster login` and `muster perms` write such contexts. If the context was copied, its key and CA are
-// found beside it.
+// Connect connects to NATS with a context, such as one that `muster login` or `muster perms` has
+// written. If the context was copied, its key and CA are found beside it.
 //
 // context is the path of a context's file, or a name from `nats context ls`. If it is "", Connect
 // uses $NATS_CONTEXT, then the selected context, then localhost without a user. The connection

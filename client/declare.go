@@ -8,12 +8,11 @@ import (
 	"muster/wire"
 )
 
-// DeclareCalls is the client of Muster's declare service. The service stores a declaration for each
-// hive (managed host), which is the desired state of the hive's agents (workloads). Each change
-// creates a new revision of the declaration. Create a DeclareCalls with [Declare].
+// DeclareCalls is the client of the declare function, which stores each hive's declaration. Create
+// one with [Declare].
 type DeclareCalls struct{ f function }
 
-// Declare returns a client of the declare service that uses nc.
+// Declare returns a client of the declare function that uses nc.
 func Declare(nc *nats.Conn) DeclareCalls { return DeclareCalls{function{nc, wire.Declare}} }
 
 // Set adds an agent to a hive's declaration, or changes its desired state or config. It returns
@@ -50,8 +49,8 @@ func (c DeclareCalls) List(ctx context.Context, body wire.HiveQuery) (*wire.Hive
 	return read[wire.Hives](ctx, c.f, "list", body)
 }
 
-// Fleet counts the hives that are in sync with their declaration, out of sync, and silent (not
-// reporting). It also returns one page of the out-of-sync and silent hives.
+// Fleet counts the hives that are in sync, out of sync, and silent. It also returns one page of the
+// out-of-sync and silent hives.
 func (c DeclareCalls) Fleet(ctx context.Context, body wire.HiveQuery) (*wire.Fleet, error) {
 	return read[wire.Fleet](ctx, c.f, "fleet", body)
 }

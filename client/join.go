@@ -8,21 +8,19 @@ import (
 	"muster/wire"
 )
 
-// JoinCalls is the client of Muster's join service, which adds racks to the cluster. A rack is a
-// group of servers called sleds. During a join, each sled receives the rack's network config, whose
-// versions are numbered by a generation, and one Shamir share of a secret that is generated for the
-// rack.
+// JoinCalls is the client of the join function, which adds racks to the fleet and changes their
+// members and network configs.
 //
 // To join a rack, call [JoinCalls.Start], poll [JoinCalls.Status] until the state is
 // "awaiting_completion", and then call [JoinCalls.Complete]. Create a JoinCalls with [Join].
-type JoinCalls struct{ f function } // f holds the NATS connection and the service's name
+type JoinCalls struct{ f function }
 
-// Join returns a client of the join service that uses nc.
+// Join returns a client of the join function that uses nc.
 func Join(nc *nats.Conn) JoinCalls { return JoinCalls{function{nc, wire.Join}} }
 
-// Start begins a rack's join. It returns once the service has stored the request, without waiting
-// for the sleds. Another call of Start corrects the join: it replaces the list of sleds until they
-// have committed, and the network config until Complete is called.
+// Start begins a rack's join. It returns once the request is stored, without waiting for the sleds.
+// Another call of Start corrects the join: it replaces the list of sleds until they have committed,
+// and the network config until Complete is called.
 func (c JoinCalls) Start(ctx context.Context, rack string, body wire.JoinRequest) (*wire.JoinStarted, error) {
 	return call[wire.JoinStarted](ctx, c.f, "start", body, rack)
 }
@@ -82,8 +80,8 @@ func (c JoinCalls) Adopt(ctx context.Context, rack string, body wire.RackAdopt) 
 	return call[wire.JoinStarted](ctx, c.f, "adopt", body, rack)
 }
 
-// Reset makes every sled of the rack erase its data for the rack, including its share of the
-// secret. The service then deletes its own record of the rack.
+// Reset makes every sled of the rack erase its data for the rack, including its share of the secret.
+// It then deletes the rack's record.
 func (c JoinCalls) Reset(ctx context.Context, rack string, body wire.RackReset) (*wire.RackWasReset, error) {
 	return call[wire.RackWasReset](ctx, c.f, "reset", body, rack)
 }

@@ -9,8 +9,8 @@ import (
 	"muster/wire"
 )
 
-// RegistryCalls is the client of the registry, which keeps track of the custom functions that users
-// write with package fn. Create one with [Registry].
+// RegistryCalls is the client of the registry, which keeps track of custom functions. Create one
+// with [Registry].
 type RegistryCalls struct{ f function }
 
 // Registry returns a client of the registry that uses nc.

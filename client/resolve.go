@@ -8,16 +8,15 @@ import (
 	"muster/wire"
 )
 
-// ResolveCalls is the client of Muster's resolve service, which provides service discovery. In the
-// methods, "service" is the name of a user's service, which resolves to its backends (network
-// addresses). The backends come from DNS or a fixed list, or they register themselves under a
-// lease. Create a ResolveCalls with [Resolve].
+// ResolveCalls is the client of the resolve function, which provides service discovery. A service's
+// backends come from DNS or a fixed list, or they register themselves under a lease. Create a
+// ResolveCalls with [Resolve].
 //
 // Long-running programs should prefer [Watch] to repeated lookups, and the function [Register] to
 // renewing a lease themselves.
 type ResolveCalls struct{ f function }
 
-// Resolve returns a client of the resolve service that uses nc.
+// Resolve returns a client of the resolve function that uses nc.
 func Resolve(nc *nats.Conn) ResolveCalls { return ResolveCalls{function{nc, wire.Resolve}} }
 
 // Lookup returns the backends of a service. If the reply's Status is [wire.StatusStale], they are
@@ -55,8 +54,8 @@ func (c ResolveCalls) Deregister(ctx context.Context, service, backend string, b
 	return call[wire.Deregistered](ctx, c.f, "deregister", body, service, backend)
 }
 
-// Announce creates, renews or ends the lease of the backend "<hive>-<agent>". A hive (managed host)
-// calls it on behalf of one of its agents (workloads).
+// Announce creates, renews or ends the lease of the backend "<hive>-<agent>". A hive calls it on
+// behalf of one of its agents.
 func (c ResolveCalls) Announce(ctx context.Context, hive, service, agent string, body wire.Announce) (*wire.Announced, error) {
 	return call[wire.Announced](ctx, c.f, "announce", body, hive, service, agent)
 }

@@ -8,15 +8,14 @@ import (
 	"muster/wire"
 )
 
-// RolloutCalls is the client of Muster's rollout service. A rollout applies one change to the
-// workloads of many hives (managed hosts), a few hives at a time. It halts or rolls back if the
-// changed hives do not stay healthy. Create a RolloutCalls with [Rollout].
+// RolloutCalls is the client of the rollout function. A rollout halts or rolls back if the hives
+// that it has changed do not stay healthy. Create a RolloutCalls with [Rollout].
 //
 // A method fails with [wire.RolloutState] if the rollout's state does not allow the call, or if two
-// active (running, paused or rolling back) rollouts would change the same workload on the same hive.
-type RolloutCalls struct{ f function } // f sends the requests to the service
+// active (running, paused or rolling back) rollouts would change the same agent on the same hive.
+type RolloutCalls struct{ f function }
 
-// Rollout returns a client of the rollout service that uses nc.
+// Rollout returns a client of the rollout function that uses nc.
 func Rollout(nc *nats.Conn) RolloutCalls { return RolloutCalls{function{nc, wire.Rollout}} }
 
 // Start begins a rollout with the given name, and returns once the rollout is stored. Use
@@ -36,8 +35,7 @@ func (c RolloutCalls) Pause(ctx context.Context, rollout string) (*wire.RolloutS
 	return call[wire.RolloutStatus](ctx, c.f, "pause", nil, rollout)
 }
 
-// Resume continues a rollout that is paused, halted (it failed) or superseded (it halted, and later
-// rollouts took over its hives).
+// Resume continues a rollout that is paused, halted or superseded; see [wire.RolloutStage].
 func (c RolloutCalls) Resume(ctx context.Context, rollout string) (*wire.RolloutStatus, error) {
 	return call[wire.RolloutStatus](ctx, c.f, "resume", nil, rollout)
 }

@@ -23,8 +23,7 @@ var (
 	// ErrClosed means that the Watcher or its connection was closed, or that its context is done.
 	ErrClosed = errors.New("closed")
 	// ErrNobody means that the service's result is absent from its KV bucket or has expired. Either
-	// the service is not defined, or no replica (server process) of resolve, Muster's service
-	// discovery, is running to refresh the result.
+	// the service is not defined, or no resolver is running to refresh the result.
 	ErrNobody = errors.New("no replica is resolving the service")
 	// ErrNotYet means that the Watcher has not received a result yet, or that the service's source
 	// of backends, such as DNS, has not replied yet.
@@ -41,12 +40,11 @@ func (e *StaleError) Error() string {
 	return fmt.Sprintf("stale since %s: %s", e.Since.UTC().Format(time.RFC3339), e.Reason)
 }
 
-// Watcher keeps the current backends (named network addresses) of one service in memory. Create one
-// with [Watch].
+// Watcher keeps the current backends of one service in memory. Create one with [Watch].
 //
-// One elected replica of resolve stores the result for each service, a [wire.Copy], in a KV bucket
-// and rewrites it every [wire.CopyRefresh]. The key expires after [wire.CopyTTL] without a rewrite.
-// A Watcher watches that key.
+// The resolver stores the result for each service, a [wire.Copy], in a KV bucket and rewrites it
+// every [wire.CopyRefresh]. The key expires after [wire.CopyTTL] without a rewrite. A Watcher
+// watches that key.
 type Watcher struct {
 	service string
 	nc      *nats.Conn
@@ -124,7 +122,7 @@ func (w *Watcher) checkFresh(state *watchState, now time.Time) error {
 	// wire.FreshFor is a grace period, in which the next DNS query may still be in flight.
 	case state.resolved.Source == wire.SourceDNS && now.Sub(observed) > state.ttl+wire.FreshFor:
 		return &StaleError{observed.Add(state.ttl), "the DNS answer expired and was not refreshed"}
-	// The elected replica has stopped rewriting the key, so backend changes may be missing.
+	// The resolver has stopped rewriting the key, so backend changes may be missing.
 	case now.Sub(state.stored) > 2*wire.CopyRefresh:
 		return &StaleError{state.stored, "no update from the resolving replica"}
 	}
@@ -181,8 +179,7 @@ func (w *Watcher) run(l *link.Link) {
 // does not apply while the key is absent, because no rewrite is due then.
 const refreshTimeout = wire.CopyRefresh + wire.CopyRefresh/4
 
-// watchKey watches the service's key until the Watcher is closed. watch.Follow blocks until its
-// context is done, and passes each observation of the key (a Sight) to the callback.
+// watchKey watches the service's key until the Watcher is closed.
 func (w *Watcher) watchKey(l *link.Link) {
 	for w.ctx.Err() == nil {
 		ctx, restart := context.WithCancel(w.ctx)
@@ -228,7 +225,7 @@ func (w *Watcher) update(s watch.Observation) {
 	now, last := time.Now(), w.state.Load()
 	next := &watchState{resolved: last.resolved, ttl: last.ttl, receivedAt: now, stored: last.stored}
 	switch {
-	case s.Blind != nil: // the key cannot be read
+	case s.Blind != nil:
 		next.receivedAt = last.receivedAt
 		next.err = &StaleError{now, s.Blind.Error()}
 		if last.err != nil && last.resolved != nil {
@@ -267,6 +264,6 @@ func decodeResolved(value []byte) (c *wire.Copy[wire.Backend], ttl time.Duration
 		return nil, 0, err
 	}
 	slices.SortFunc(c.Backends, func(a, b wire.Backend) int { return strings.Compare(a.Name, b.Name) })
-	ttl, err = c.Lasts() // parses c.TTL
+	ttl, err = c.Lasts()
 	return c, ttl, err
 }

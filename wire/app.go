@@ -2,9 +2,7 @@ package wire
 
 import "time"
 
-// This file defines the messages of apps. An app is one agent (workload) that runs on every hive
-// (managed host) with certain labels. The agent has the app's name. Each config that is applied to
-// an app is a numbered version, which a rollout brings to the hives.
+// This file defines the messages of apps. An app's agent has the app's name.
 
 const (
 	// App is the name of the function that manages apps.

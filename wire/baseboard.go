@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Baseboard identifies a sled (one server of a rack) by the part and serial number of its main
-// board. Both must match [NamePattern], so the zero value is invalid. Decoding from JSON does not
-// validate them; call [Baseboard.Check]. A Baseboard can be used as a map key.
+// Baseboard identifies a sled by the part and serial number of its main board. Both must match
+// [NamePattern], so the zero value is invalid. Decoding from JSON does not validate them; call
+// [Baseboard.Check]. A Baseboard can be used as a map key.
 type Baseboard struct {
 	PartNumber   string `json:"part_number"`
 	SerialNumber string `json:"serial_number"`

@@ -10,7 +10,7 @@ import (
 	"muster/wire"
 )
 
-func TestBaseboardPrintsAndParsesBack(t *testing.T) {
+func TestBaseboardStringRoundTrips(t *testing.T) {
 	b := wire.Baseboard{PartNumber: "913-0000019", SerialNumber: "2FAKE003"}
 	if got := b.String(); got != "913-0000019:2FAKE003" {
 		t.Errorf("String() = %q", got)
@@ -21,7 +21,7 @@ func TestBaseboardPrintsAndParsesBack(t *testing.T) {
 	}
 }
 
-func TestBaseboardJSONIsTheContracts(t *testing.T) {
+func TestBaseboardJSONMatchesTheContract(t *testing.T) {
 	got, err := json.Marshal(wire.Baseboard{PartNumber: "913-0000019", SerialNumber: "2FAKE003"})
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func TestBaseboardJSONIsTheContracts(t *testing.T) {
 	}
 }
 
-func TestParseBaseboardNamesTheFieldAtFault(t *testing.T) {
+func TestParseBaseboardNamesTheInvalidField(t *testing.T) {
 	long := strings.Repeat("a", 65)
 	for text, field := range map[string]string{
 		"":            "part_number",
@@ -58,7 +58,7 @@ func TestParseBaseboardNamesTheFieldAtFault(t *testing.T) {
 			continue
 		}
 		if want := field + `: must match ^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`; err.Error() != want {
-			t.Errorf("ParseBaseboard(%q) says %q, want %q", text, err, want)
+			t.Errorf("ParseBaseboard(%q) fails with %q, want %q", text, err, want)
 		}
 	}
 }

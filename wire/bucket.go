@@ -3,9 +3,8 @@ package wire
 import "strings"
 
 // This file names the JetStream key-value buckets that hold Muster's state, their special keys, and
-// the events that writes to them produce. A record is one key of a bucket, and a revision is one
-// stored value of that key. A hive is a managed host, and a rack is a group of servers called sleds.
-// Keys that begin with an underscore are internal, and cannot collide with a user's names.
+// the events that writes to them produce. Keys that begin with an underscore are internal, and
+// cannot collide with a user's names.
 
 // Names of buckets. Each comment gives the form of the key, and then the value. See also
 // [BucketRollouts].
@@ -21,8 +20,7 @@ const (
 	BucketResolved = "muster_resolved" // <service>: current backends, a [Copy], which expires unless renewed
 )
 
-// KeyResolver is the leader election key in [BucketResolved]. The Muster process that holds it
-// resolves all services to their backends (network addresses).
+// KeyResolver is the key in [BucketResolved] with which replicas elect the resolver.
 const KeyResolver = "_resolver"
 
 // ConfirmedKey returns the key in [BucketResolved] that records when DNS last confirmed the stored
@@ -30,13 +28,13 @@ const KeyResolver = "_resolver"
 func ConfirmedKey(service string) string { return "_confirmed_" + service }
 
 // KeyOpen is the key in [BucketBackends] that records since when backends have been able to renew
-// their leases (registrations) without interruption. Muster uses it to avoid expiring a lease whose
-// renewal failed only because Muster was unavailable. The key has two tokens, like the key of a
-// lease, so that watchers of the leases receive it too.
+// their leases without interruption. Muster uses it to avoid expiring a lease whose renewal failed
+// only because Muster was unavailable. The key has two tokens, like the key of a lease, so that
+// watchers of the leases receive it too.
 const KeyOpen = "_open.since"
 
 // DurableJoin is the durable consumer on [BucketRacks] that distributes racks with unfinished work
-// among Muster's processes.
+// among the replicas.
 const DurableJoin = "muster-join"
 
 const (
@@ -49,10 +47,9 @@ const (
 	idempotencyPrefix = "_req."
 )
 
-// IdempotencyKey returns the key of an idempotency record: _req.<op>[.<id>…].<request id>. The record
-// stores the outcome of a request that had a [HeaderRequestID], so that a retry gets the same
-// reply. op is the operation, and ids are the names that follow it in the request's subject, such
-// as a hive's name.
+// IdempotencyKey returns the key of the idempotency record of a request that has a
+// [HeaderRequestID]: _req.<op>[.<id>…].<request id>. ids are the names that follow op in the
+// request's subject, such as a hive's name.
 func IdempotencyKey(op string, ids []string, requestID string) string {
 	return idempotencyPrefix + strings.Join(append(append([]string{op}, ids...), requestID), ".")
 }

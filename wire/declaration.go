@@ -6,11 +6,8 @@ import (
 	"errors"
 )
 
-// This file defines declarations and the requests that change them. A hive is a managed host, an
-// agent is a workload on a hive, and a hive's declaration is the desired state of its agents. A
-// destroyed agent still counts as declared. Each change to a declaration is stored as a new
-// revision. A name such as declare.set is short for the request subject muster.declare.set,
-// followed by the names of the hive and agent where the operation has them.
+// This file defines declarations and the requests that change them. A destroyed agent still counts
+// as declared.
 
 // State is the desired or reported state of an agent.
 type State string

@@ -5,41 +5,33 @@
 //
 // # Requests
 //
-// Muster is a fleet control plane on NATS. It consists of four functions, each of which is a NATS
-// micro service with a set of ops (operations). A replica is a `muster serve` process, which runs
-// the functions. To call an op, send a JSON request to the subject muster.<function>.<op>, followed
-// by the names that the op acts on; see [Subject]. These comments refer to an op as
-// "<function>.<op>". For example, this is a call of declare.set:
+// Each of Muster's functions is a NATS micro service. To call one of its ops, send a JSON request to
+// the subject muster.<function>.<op>, followed by the names that the op acts on; see [Subject].
+// These comments refer to an op as "<function>.<op>". For example, this is a call of declare.set:
 //
 //	nats req muster.declare.set.h1.web '{"state":"up"}'
 //
 // A failed request is answered with an [ErrorBody]. Branch on its [Code], never on its message. To
-// make retries safe, send a [HeaderRequestID]. A trigger is an asynchronous request: a CloudEvent
-// that is published to a [TriggerSubject] and gets no reply.
+// make retries safe, send a [HeaderRequestID]. To send a request as a trigger, publish it as a
+// CloudEvent to its [TriggerSubject].
 //
 // # Functions
 //
-// Function declare stores the desired state of hosts. A hive is a managed host, an agent is a
-// workload on a hive, and a hive's declaration is the desired state of its agents. Start with [Set],
-// [Declaration] and [HiveStatus].
+// Start with these types:
 //
-// Function rollout applies one change to many hives, a few at a time. Start with [RolloutStart] and
-// [RolloutStatus].
-//
-// Function resolve provides service discovery: it maps the name of a user's service to its backends
-// (network addresses). Start with [Source], [Register] and [Answer].
-//
-// Function join adds racks to the cluster. A rack is a group of servers called sleds. The sleds
-// form a trust quorum, in which each holds one share of the rack's secret. An epoch numbers one set
-// of members and their shares: sleds prepare an epoch by storing their shares, and then commit it.
-// A generation numbers the rack's network configs. Start with [JoinRequest] and [RackStatus].
+//   - declare stores what each hive should run: [Set], [Declaration] and [HiveStatus].
+//   - rollout changes many hives in steps: [RolloutStart] and [RolloutStatus].
+//   - app keeps an agent on the hives that a selector matches: [AppApply] and [AppStatus].
+//   - file and secret store what configs refer to: [FileBegin], [FileStatus] and [SecretLine].
+//   - resolve provides service discovery: [Source], [Register] and [Answer].
+//   - join adds racks to the fleet: [JoinRequest] and [RackStatus].
+//   - registry keeps track of custom functions: [CustomFunction].
 //
 // # Storage
 //
-// All state is in JetStream key-value buckets, such as [BucketWanted]. A record is one key of a
-// bucket, and a revision is one stored value of that key. Revision numbers increase but are not
-// consecutive, because all keys of a bucket share one counter. Each revision of a declaration, rack
-// or service is also published as a CloudEvent in the stream [StreamEvents].
+// All state is in JetStream key-value buckets, such as [BucketWanted]. Revision numbers increase but
+// are not consecutive, because all keys of a bucket share one counter. Each revision of a
+// declaration, rack or service is also published as a CloudEvent in the stream [StreamEvents].
 //
-// The repository's docs/contract.md specifies each op in full.
+// The repository's docs/concepts.md defines the terms, and docs/contract.md specifies each op in full.
 package wire

@@ -2,12 +2,10 @@ package wire
 
 // Code identifies the kind of error in a reply; it is the JSON field "error_code". Callers should
 // branch on the code, never on the message. The constants below are the complete list, apart from
-// the codes of custom functions. Their comments refer to the keys of [Error.Details], and use names
-// such as declare.create for the request subject muster.declare.create.<hive>.<agent>.
+// the codes of custom functions. Their comments refer to the keys of [Error.Details].
 type Code string
 
-// General error codes, and those of the declare service. That service stores a declaration for each
-// hive (managed host): the desired state of its agents (workloads), in numbered revisions.
+// General error codes, and those of the declare function.
 const (
 	// InvalidRequest means that the request is malformed. Details["field"] names the invalid field.
 	InvalidRequest Code = "InvalidRequest"
@@ -42,7 +40,7 @@ const (
 	// CorruptRecord means that a stored value is unreadable. Details has its "bucket", "key" and
 	// "revision".
 	CorruptRecord Code = "CorruptRecord"
-	// Internal means an unexpected error. The Muster process that replied logs the cause, with
+	// Internal means an unexpected error. The replica that replied logs the cause, with
 	// [ErrorBody.RequestID] as request_id.
 	Internal Code = "Internal"
 	// Busy means that Muster or JetStream is overloaded. It is retryable.
@@ -58,10 +56,8 @@ const (
 	DeadlineExceeded Code = "DeadlineExceeded"
 )
 
-// Error codes of the join service, which adds a rack (a group of servers called sleds) to the
-// cluster. The first rack is initialized (join.initialize); each later rack performs a "multirack
-// join", from join.start to join.complete. The rack's secret is split into shares, one for each
-// member sled. A generation numbers a rack's network configs.
+// Error codes of the join function. The first rack is initialized with join.initialize. Each later
+// rack performs a "multirack join", from join.start to join.complete.
 const (
 	// RackNotFound means that no rack has this name.
 	RackNotFound Code = "RackNotFound"
@@ -103,13 +99,12 @@ const (
 	RecordBehind Code = "RecordBehind"
 )
 
-// Error codes of the resolve service, which provides service discovery: it maps the name of a
-// user's service to its backends (network addresses).
+// Error codes of the resolve function.
 const (
 	// ServiceNotFound means that the service is not defined and has no registered backend.
 	ServiceNotFound Code = "ServiceNotFound"
-	// LeaseExpired means that the backend's lease, a registration that must be renewed, has ended.
-	// If Details["taken"] is true, another process has registered the backend's name.
+	// LeaseExpired means that the backend's lease has ended. If Details["taken"] is true, another
+	// process has registered the backend's name.
 	LeaseExpired Code = "LeaseExpired"
 	// NotResolvedYet means that the service is defined, but its backends are not known yet. It is
 	// retryable.
@@ -118,7 +113,7 @@ const (
 	TooStale Code = "TooStale"
 )
 
-// Error codes of the rollout service, which changes many hives gradually.
+// Error codes of the rollout function.
 const (
 	// RolloutNotFound means that no rollout has this name.
 	RolloutNotFound Code = "RolloutNotFound"
@@ -145,7 +140,7 @@ const (
 	NotDeclared Code = "NotDeclared"
 )
 
-// Error codes that concern custom functions, which users write with package fn.
+// Error codes that concern custom functions.
 const (
 	// RecordNotFound means that a custom function has no record with this key.
 	RecordNotFound Code = "RecordNotFound"
@@ -156,15 +151,11 @@ const (
 	HopLimitExceeded Code = "HopLimitExceeded"
 )
 
-// Error codes that sleds return to the join service and to each other. An epoch numbers one set of
-// members and their shares of the rack's secret. Sleds prepare an epoch by storing their shares,
-// and then commit it.
+// Error codes that sleds return to the join function and to each other.
 const (
-	// NotCoordinator means that the sled is not the one that distributes the shares for this rack
-	// and epoch.
+	// NotCoordinator means that the sled is not the coordinator of this rack and epoch.
 	NotCoordinator Code = "NotCoordinator"
-	// AlreadyStarted means that the sled has already accepted a different request to start its
-	// agent.
+	// AlreadyStarted means that the sled has already accepted a different request to start its sled agent.
 	AlreadyStarted Code = "AlreadyStarted"
 	// LastCommittedEpochMismatch means that the request builds on an epoch other than the one that
 	// the sled last committed.

@@ -44,7 +44,7 @@ var contract = map[string]row{
 	"NotMember": {409, false}, "ShareMismatch": {409, false}, "StaleGeneration": {409, false}, "GenerationConflict": {409, false},
 }
 
-func TestCodes_AreThoseOfTheContract(t *testing.T) {
+func TestCodes_MatchTheContract(t *testing.T) {
 	for code, status := range wire.Codes() {
 		want, ok := contract[string(code)]
 		if !ok {
@@ -57,7 +57,7 @@ func TestCodes_AreThoseOfTheContract(t *testing.T) {
 	}
 }
 
-// The spelling of the codes that every function and declare can give.
+// The general error codes, and those of declare, have a fixed spelling.
 func TestCodes_Literals(t *testing.T) {
 	for code, want := range map[wire.Code]string{
 		wire.InvalidRequest: "InvalidRequest", wire.UnsupportedAPIVersion: "UnsupportedApiVersion",
@@ -70,18 +70,18 @@ func TestCodes_Literals(t *testing.T) {
 			t.Errorf("%q, want %q", code, want)
 		}
 		if _, ok := wire.Codes()[code]; !ok {
-			t.Errorf("Codes() leaves out %s", code)
+			t.Errorf("Codes() omits %s", code)
 		}
 	}
 }
 
-func TestCode_UnknownToUsCountsAsAServerFaultAndIsNotRetried(t *testing.T) {
+func TestCode_UnknownIsAServerErrorAndNotRetryable(t *testing.T) {
 	if c := wire.Code("NoSuchCode"); c.Status() != 500 || c.Retryable() {
 		t.Errorf("status %d, retryable %v; want 500, false", c.Status(), c.Retryable())
 	}
 }
 
-func TestReasonsAndOutcomes_AreThoseOfTheContract(t *testing.T) {
+func TestReasonsAndOutcomes_MatchTheContract(t *testing.T) {
 	for got, want := range map[string]string{
 		wire.NotConnected: "not_connected", wire.JetStreamUnavailable: "jetstream_unavailable",
 		wire.BucketMissing: "bucket_missing", wire.PermissionDenied: "permission_denied",
@@ -103,9 +103,9 @@ func TestErrorBody_OnTheWire(t *testing.T) {
 		"with details": {e, `{"error_code":"RevisionMismatch","message":"hive h1 is at revision 12","request_id":"r1","status":409,"retryable":false,"details":{"revision":12}}`},
 		"details are an object when there are none": {wire.Errorf(wire.Busy, "busy"),
 			`{"error_code":"Busy","message":"busy","request_id":"r1","status":503,"retryable":true,"details":{}}`},
-		"the wrong member is named": {wire.Invalid("agents.a.state", "no"),
+		"the invalid field is named": {wire.Invalid("agents.a.state", "no"),
 			`{"error_code":"InvalidRequest","message":"no","request_id":"r1","status":400,"retryable":false,"details":{"field":"agents.a.state"}}`},
-		"no member to name": {wire.Invalid("", "no"),
+		"no field to name": {wire.Invalid("", "no"),
 			`{"error_code":"InvalidRequest","message":"no","request_id":"r1","status":400,"retryable":false,"details":{}}`},
 	} {
 		got, err := json.Marshal(c.err.Body("r1"))
@@ -127,7 +127,7 @@ func TestErrorBody_NeverShowsTheCause(t *testing.T) {
 			t.Errorf("%s is sent as %s, %v", name, body, encodeErr)
 		}
 		if !errors.Is(e, cause) || !strings.Contains(e.Error(), "10.1.2.3") {
-			t.Errorf("%s: the log does not get the cause: %v", name, e)
+			t.Errorf("%s: the error's text lacks the cause: %v", name, e)
 		}
 	}
 }
@@ -142,11 +142,11 @@ func TestAsError_FindsTheErrorInAChain(t *testing.T) {
 		}
 	}
 	if got := wire.AsError(errors.New("boom")); got.Code != wire.Internal {
-		t.Errorf("another error is %s, want Internal", got.Code)
+		t.Errorf("a plain error has the code %s, want Internal", got.Code)
 	}
 }
 
-// A message is cut to 512 bytes, between two characters.
+// A message is truncated to 512 bytes at a character boundary.
 func TestMessage_IsAtMost512Bytes(t *testing.T) {
 	const limit = 512
 	for _, char := range []string{"a", "é", "€", "😀"} {
@@ -170,7 +170,7 @@ func TestMessage_IsAtMost512Bytes(t *testing.T) {
 					kept := strings.TrimSuffix(got, "…")
 					if len(got) > limit || len(got) < limit-len("…")-len(char) || !utf8.ValidString(got) ||
 						kept == got || !strings.HasPrefix(full, kept) {
-						t.Fatalf("%s cut %d bytes of %q to %d: %q", where, len(full), char, len(got), got)
+						t.Fatalf("%s truncated %d bytes of %q to %d: %q", where, len(full), char, len(got), got)
 					}
 				}
 			}
@@ -178,7 +178,7 @@ func TestMessage_IsAtMost512Bytes(t *testing.T) {
 	}
 }
 
-func TestInvalid_FieldIsNeverEndless(t *testing.T) {
+func TestInvalid_TruncatesALongField(t *testing.T) {
 	for field, want := range map[string]string{
 		"agents.a b":                   "agents.a b",
 		strings.Repeat("a", 200):       strings.Repeat("a", 200),

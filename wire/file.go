@@ -2,8 +2,8 @@ package wire
 
 import "time"
 
-// This file defines the messages of files and secrets, which the config of an agent (workload) can
-// refer to. A hive (managed host) fetches them before it starts the agent.
+// This file defines the messages of files and secrets. A hive fetches those that an agent's config
+// refers to before it starts the agent.
 
 // Names of the two functions and their buckets.
 const (

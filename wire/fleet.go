@@ -2,10 +2,7 @@ package wire
 
 import "time"
 
-// This file defines the health summary of all hives (managed hosts). A hive has a declaration,
-// which is the desired state of its agents (workloads), and periodically reports their actual
-// state. It is in sync if its report matches its declaration. The API's word for out of sync is
-// "off". The name declare.fleet is short for the request subject muster.declare.fleet.
+// This file defines the messages that summarize and search the fleet.
 
 // HiveQuery is the request body of declare.list and declare.fleet. The zero value requests the
 // first page of all hives.

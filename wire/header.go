@@ -10,7 +10,7 @@ import (
 // This file defines the NATS headers that Muster reads and writes, and the encoding of their
 // values.
 
-// Optional headers of a request to any of Muster's services. Their names are case-insensitive.
+// Optional headers of a request to any of Muster's functions. Their names are case-insensitive.
 const (
 	// HeaderRequestID carries an idempotency key; see [ValidRequestID]. For 10 minutes, a repeat of
 	// a successful write request, with the same subject and id, gets the original reply and is not
@@ -28,10 +28,7 @@ const (
 	HeaderTraceparent = "traceparent"
 )
 
-// Optional headers of a request to a sled, which is one server of a rack. A rack's sleds each hold
-// a share of the rack's secret, and an epoch numbers one set of sleds and their shares. One sled,
-// the coordinator, distributes the shares, and each sled then commits the epoch. The constants
-// named Sled… are the operations that a sled serves.
+// Optional headers of a request to a sled. The constants named Sled… are the ops that a sled serves.
 const (
 	// HeaderCommitments, on [SledPrepare], carries cryptographic commitments to the secret. The
 	// sled verifies its share against them, in addition to checking the share's digest.
@@ -65,9 +62,8 @@ const HeaderRequestInfo = "Nats-Request-Info"
 // RequestIDsMax is the maximum number of request ids in [HeaderCERequestIDs].
 const RequestIDsMax = 32
 
-// ByTrigger marks the author of a change that was requested by a trigger, which is an asynchronous
-// request in the form of a CloudEvent. The author is recorded as ByTrigger followed by the event's
-// source; see [HeaderCEAuthID].
+// ByTrigger marks the author of a change that was requested by a trigger. The author is recorded as
+// ByTrigger followed by the event's source; see [HeaderCEAuthID].
 const ByTrigger = "trigger:"
 
 // Headers of an error reply, following the convention of NATS micro services.
@@ -76,9 +72,9 @@ const (
 	HeaderErrorCode = "Nats-Service-Error-Code" // the HTTP-like status, such as "404"
 )
 
-// Headers of a revision, which is one stored value of a bucket key. They make the stored message a
-// CloudEvent in binary mode, which JetStream copies from some buckets to the events stream
-// ([StreamEvents]). Muster may combine several concurrent requests into one revision.
+// Headers of a revision. They make the stored message a CloudEvent in binary mode, which JetStream
+// copies from some buckets to the events stream ([StreamEvents]). Muster may combine several
+// concurrent requests into one revision.
 const (
 	HeaderCESpecVersion     = "ce-specversion"
 	HeaderCEPrefix          = "ce-"        // prefix of every attribute, in any letter case
@@ -93,8 +89,7 @@ const (
 	HeaderCERequestID       = "ce-requestid"  // request id of the request, or of the first of the combined requests
 	HeaderCERequestIDs      = "ce-requestids" // request ids of combined requests, comma-separated
 	// HeaderCEAuthID is the author of the change: a NATS user's name or public key, [ByTrigger]
-	// followed by a source, or [ByRollout] followed by the name of a rollout (a gradual change to
-	// many hosts).
+	// followed by a source, or [ByRollout] followed by the name of a rollout.
 	HeaderCEAuthID = "ce-authid"
 	// HeaderCECausationID is the CloudEvents id of the trigger that caused the change, or
 	// [ByRollout] followed by a name.

@@ -36,11 +36,11 @@ func TestHeader_Vectors(t *testing.T) {
 	}
 }
 
-func TestDecodeHeader_AcceptsWhatOthersWrite(t *testing.T) {
+func TestDecodeHeader_AcceptsOtherEncodings(t *testing.T) {
 	for in, want := range map[string]string{
-		"rack%20%c3%a9%201": "rack é 1", // hexadecimal in small letters
-		"rack é 1":          "rack é 1", // nothing encoded at all, as the Go SDK writes it
-		"%41%42":            "AB",       // more encoded than needed
+		"rack%20%c3%a9%201": "rack é 1", // lower-case hexadecimal
+		"rack é 1":          "rack é 1", // not encoded, as the Go SDK writes it
+		"%41%42":            "AB",       // needlessly encoded
 		"é%20é":             "é é",
 	} {
 		if got, err := wire.DecodeHeader(in); err != nil || got != want {
@@ -49,7 +49,7 @@ func TestDecodeHeader_AcceptsWhatOthersWrite(t *testing.T) {
 	}
 }
 
-func TestDecodeHeader_RefusesWhatIsBroken(t *testing.T) {
+func TestDecodeHeader_RejectsMalformedInput(t *testing.T) {
 	for _, in := range []string{"%", "a%", "a%4", "%4g", "%g4", "% 4", "%%20", "%C3", "%C3%28", "%ED%A0%80", "\xff", "a\xc3", "%41\xff"} {
 		if got, err := wire.DecodeHeader(in); err == nil {
 			t.Errorf("DecodeHeader(%q) = %q, want an error", in, got)
@@ -57,9 +57,9 @@ func TestDecodeHeader_RefusesWhatIsBroken(t *testing.T) {
 	}
 }
 
-func TestHeader_EveryCharacterComesBackAndIsSafeOnTheWay(t *testing.T) {
+func TestHeader_RoundTripsAsPrintableASCII(t *testing.T) {
 	var all strings.Builder
-	for r := rune(0); r <= utf8.MaxRune; r += 1 + r/512 { // every one at first, then ever fewer
+	for r := rune(0); r <= utf8.MaxRune; r += 1 + r/512 { // all low code points, and a sample of the higher ones
 		if utf8.ValidRune(r) {
 			all.WriteRune(r)
 		}
@@ -71,14 +71,14 @@ func TestHeader_EveryCharacterComesBackAndIsSafeOnTheWay(t *testing.T) {
 		}
 	}
 	if got, err := wire.DecodeHeader(encoded); err != nil || got != all.String() {
-		t.Fatalf("what was encoded does not come back: %v", err)
+		t.Fatalf("the value does not round-trip: %v", err)
 	}
 }
 
 func TestUnquoteHeader(t *testing.T) {
 	for in, want := range map[string]string{
 		`"rack 1"`: "rack 1", `"say \"hi\""`: `say "hi"`, `"a\\b"`: `a\b`, `"\a"`: "a", `""`: "", `"100%"`: "100%",
-		// What is no quoted string is a value as it stands.
+		// A value that is not one quoted string is returned unchanged.
 		"": "", `"`: `"`, "a": "a", `say "hi"`: `say "hi"`, `"a" b`: `"a" b`, `"a" "b"`: `"a" "b"`, `"a`: `"a`, `a"`: `a"`, `"a\"`: `"a\"`, `a\b`: `a\b`,
 	} {
 		if got := wire.UnquoteHeader(in); got != want {

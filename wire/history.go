@@ -2,10 +2,7 @@ package wire
 
 import "time"
 
-// This file defines the requests that list and undo past changes to a declaration. A declaration is
-// the desired state of the agents (workloads) on one hive (host), and each change to it is stored
-// as a numbered revision. A name such as declare.history is short for the request subject
-// muster.declare.history.<hive>.
+// This file defines the requests that list and undo past changes to a declaration.
 
 // HistoryQuery is the request body of declare.history. The zero value requests the newest changes
 // to all agents.
@@ -39,14 +36,13 @@ type History struct {
 type HistoryLine struct {
 	Revision uint64    `json:"revision"`
 	Time     time.Time `json:"time"`
-	// By is the author of the change: a NATS user's name or public key, an asynchronous request's
-	// source, or a rollout (see [HeaderCEAuthID]). It is "" if unknown.
+	// By is the author of the change: a NATS user's name or public key, a trigger's source, or a
+	// rollout (see [HeaderCEAuthID]). It is "" if unknown.
 	By string `json:"by"`
 	// RequestIDs holds the ids of the requests that were combined into this revision, up to
 	// [RequestIDsMax].
 	RequestIDs []string `json:"request_ids"`
-	// Cause identifies the asynchronous request or the rollout (a staged change to many hives) that
-	// made the change, if any; see [HeaderCECausationID].
+	// Cause identifies the trigger or rollout that made the change, if any; see [HeaderCECausationID].
 	Cause string `json:"cause"`
 	// Removed is true if this revision removed the whole declaration.
 	Removed bool `json:"removed,omitzero"`
@@ -67,7 +63,7 @@ type AgentChange struct {
 //
 // An undo is stored as a new revision. Because the state "destroyed" is final, an undo neither
 // revives nor destroys an agent. An agent that the reverted change added is therefore set to
-// [Offline] (stopped) instead of being removed.
+// [Offline] instead of being removed.
 type Undo struct {
 	// Revision reverts the changes that this one revision made. Later changes to other agents are
 	// preserved. The request fails with [Overtaken] if an affected agent has changed again since.

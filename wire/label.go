@@ -1,7 +1,6 @@
 package wire
 
-// This file defines labels: key-value pairs by which requests select hives (managed hosts). Labels
-// are stored separately from a hive's declaration, which is the desired state of its workloads.
+// This file defines labels, which are stored separately from a hive's declaration.
 
 // LabelsMax is the maximum number of labels on one hive.
 const LabelsMax = 32

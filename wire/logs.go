@@ -1,7 +1,7 @@
 package wire
 
-// This file defines how operators read the output of an agent (workload). The hive (managed host)
-// keeps that output in files. declare.logs relays a request to the hive, and NATS stores nothing.
+// This file defines how operators read an agent's output, which its hive keeps in files.
+// declare.logs relays a request to the hive, and NATS stores nothing.
 
 // Limits of a [Logs] reply.
 const (

@@ -1,7 +1,7 @@
 package wire
 
 // NamePattern is the regular expression that every name in Muster must match, such as the name of a
-// host, workload or service, or a server's part and serial number. Names are case-sensitive.
+// hive, agent or service, or a sled's part and serial number. Names are case-sensitive.
 //
 // Names become tokens of NATS subjects and bucket keys, so they cannot contain dots, wildcards or
 // spaces. Validate a name before any NATS call that uses it: a key of about 4 KB makes the server

@@ -23,26 +23,26 @@ func TestNames(t *testing.T) {
 		err := wire.CheckName("hive", name)
 		e, ok := errors.AsType[*wire.Error](err)
 		if !ok || e.Code != wire.InvalidRequest {
-			t.Errorf("%s: %q is taken for a name: %v", what, name, err)
+			t.Errorf("%s: %q is accepted as a name: %v", what, name, err)
 			continue
 		}
 		if e.Details["field"] != "hive" || e.Message != "hive is not a valid name: it must match ^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$" {
-			t.Errorf("%s: field %v, message %q; want the field and the pattern, and nothing of the name", what, e.Details["field"], e.Message)
+			t.Errorf("%s: field %v, message %q; want the field and the pattern, without the name", what, e.Details["field"], e.Message)
 		}
 	}
 	for _, name := range []string{"a", "Z", "0", "h1", "913-0000019", "2FAKE003", "a_b-c", "a-", "a_", strings.Repeat("a", 64)} {
 		if err := wire.CheckName("hive", name); err != nil {
-			t.Errorf("%q is a name: %v", name, err)
+			t.Errorf("the valid name %q is rejected: %v", name, err)
 		}
 	}
 }
 
-// ValidName is written by hand for speed; the pattern is what we promise.
-func TestValidName_IsThePattern(t *testing.T) {
+// ValidName avoids a regular expression for speed, but must agree with the documented pattern.
+func TestValidName_AgreesWithThePattern(t *testing.T) {
 	pattern := regexp.MustCompile(wire.NamePattern)
 	check := func(s string) {
 		if got, want := wire.ValidName(s), pattern.MatchString(s); got != want {
-			t.Fatalf("ValidName(%q) = %v, the pattern says %v", s, got, want)
+			t.Fatalf("ValidName(%q) = %v, the pattern gives %v", s, got, want)
 		}
 	}
 	for a := range 256 {
@@ -59,20 +59,20 @@ func TestValidName_IsThePattern(t *testing.T) {
 	}
 }
 
-func TestValidRequestID_Is1To64OfTheNameAlphabet(t *testing.T) {
+func TestValidRequestID_Accepts1To64NameCharacters(t *testing.T) {
 	for _, id := range []string{"a", "_", "-", "-_-", strings.Repeat("_", 64)} {
 		if !wire.ValidRequestID(id) {
-			t.Errorf("%q is a request id", id)
+			t.Errorf("the valid request id %q is rejected", id)
 		}
 	}
 	for _, id := range []string{"", strings.Repeat("a", 65), "a.b", "a b", "a*", ">", "é", "a\n", "a\x00"} {
 		if wire.ValidRequestID(id) {
-			t.Errorf("%q is no request id", id)
+			t.Errorf("the invalid request id %q is accepted", id)
 		}
 	}
 }
 
-func TestState_OnlyTheFourOfTheContractAreValid(t *testing.T) {
+func TestState_OnlyTheFourDeclarableStatesAreValid(t *testing.T) {
 	want := []wire.State{"up", "offline", "paused", "destroyed"}
 	have := wire.States()
 	if len(have) != len(want) {
@@ -85,7 +85,7 @@ func TestState_OnlyTheFourOfTheContractAreValid(t *testing.T) {
 	}
 	for _, s := range []wire.State{"", "UP", "Up", " up", "unknown", wire.StateUnknown, "down", "up\n"} {
 		if s.Valid() {
-			t.Errorf("%q is no state that can be declared", s)
+			t.Errorf("%q is accepted as a declarable state", s)
 		}
 	}
 }

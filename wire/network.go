@@ -1,8 +1,8 @@
 package wire
 
-// RackNetworkConfig describes how a rack (a group of servers with two switches) connects to the
-// outside network. The field names follow Oxide's API for joining racks. Muster validates the
-// config and delivers it to the rack's servers, where an operator-supplied command applies it.
+// RackNetworkConfig describes how a rack's two switches connect to the outside network. The field
+// names follow Oxide's API for joining racks. Muster validates the config and delivers it to the
+// sleds, where a hook applies it.
 //
 // The Go types are deliberately loose, so that decoding succeeds and validation can report every
 // mistake in one reply: addresses and networks are strings, and numbers of up to 32 bits are int64.

@@ -2,15 +2,9 @@ package wire
 
 import "time"
 
-// This file defines the messages with which a rack joins the cluster. A rack is a group of servers
-// called sleds, each identified by a Baseboard (its part and serial number). During a join the
-// sleds form a trust quorum: each gets one share of the rack's secret. An epoch numbers one set of
-// members and their shares; sleds first prepare an epoch by storing their shares, and then commit
-// it. Each sled then starts its sled agent (its local management software) and stores the rack's
-// network config, whose versions are called generations. The first rack of a cluster is initialized
-// instead of joined, in the same stages.
-//
-// A name such as join.start is short for the request subject muster.join.start.<rack>.
+// This file defines the messages with which a rack joins the fleet. During a join the sleds form a
+// trust quorum. Each sled then starts its sled agent (see StartSled) and stores the rack's network
+// config. The first rack is initialized instead of joined, in the same stages.
 
 // JoinRequest is the request body of join.start and join.initialize. To correct a join that is in
 // progress, send join.start again with the new request.

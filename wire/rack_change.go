@@ -2,11 +2,8 @@ package wire
 
 import "time"
 
-// This file defines changes to a rack that has already joined the cluster. A rack is a group of
-// servers called sleds, each identified by its Baseboard (part and serial number). A change
-// replaces either the rack's set of member sleds or its network config. The members form the trust
-// quorum: each holds a share of the rack's secret. A generation is a network config's version number.
-// A name such as join.members is short for the request subject muster.join.members.<rack>.
+// This file defines changes to a rack that has already joined. A change replaces either the rack's
+// set of members or its network config.
 
 // RackMembers is the request body of join.members, which adds, removes or replaces sleds.
 type RackMembers struct {

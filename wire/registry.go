@@ -2,8 +2,7 @@ package wire
 
 import "time"
 
-// This file defines the registry, the built-in function that keeps track of custom functions. A
-// custom function is one that a user has written with package fn.
+// This file defines the messages of the registry, which keeps track of custom functions.
 
 // Registry is the name of the registry function.
 const Registry = "registry"

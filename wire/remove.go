@@ -1,10 +1,8 @@
 package wire
 
-// This file defines the two requests that delete data from a declaration, which is the desired
-// state of the agents (workloads) on one hive (host). declare.prune deletes the entries of
-// destroyed agents, and declare.remove deletes the whole declaration. Both names are short for
-// request subjects, such as muster.declare.prune.<hive>. "Destroyed" here refers to an agent's
-// desired state; the hive may not have destroyed the agent yet.
+// This file defines the two requests that delete data from a declaration. declare.prune deletes the
+// entries of destroyed agents, and declare.remove deletes the whole declaration. "Destroyed" here
+// refers to an agent's desired state; the hive may not have destroyed the agent yet.
 
 // Prune is the request body of declare.prune, which deletes the entries of destroyed agents from a
 // hive's declaration.
@@ -34,8 +32,8 @@ type KeptAgent struct {
 const (
 	// KeptUnconfirmed means that the hive has not reported the agent as destroyed.
 	KeptUnconfirmed = "unconfirmed"
-	// KeptRollout means that an unfinished rollout (a gradual change to many hives) includes the
-	// agent. If the entry were pruned, the rollout would declare the agent again.
+	// KeptRollout means that an unfinished rollout includes the agent. If the entry were pruned, the
+	// rollout would declare the agent again.
 	KeptRollout = "rollout"
 	// KeptApp means that an app has the agent's name, and would declare the agent again.
 	KeptApp = "app"

@@ -2,9 +2,7 @@ package wire
 
 import "time"
 
-// This file defines how a hive (a managed host) reports the actual state of its agents (workloads),
-// and how that report is compared with the hive's declaration, which is their desired state. A
-// revision is a numbered version of the declaration.
+// This file defines a hive's report, and its comparison with the hive's declaration.
 
 // Report is the actual state of a hive's agents. The hive writes it to its key in [BucketReported]
 // on every change, and at least once per [ReportEvery].

@@ -5,11 +5,8 @@ import (
 	"time"
 )
 
-// This file defines the messages of service discovery. A service is a named set of backends
-// (network addresses), which come from the service's source: DNS, a fixed list, or backends that
-// register themselves and renew a lease. The API calls the result of resolving a service its
-// answer. A name such as resolve.lookup is short for the request subject
-// muster.resolve.lookup.<service>.
+// This file defines the messages of service discovery. A service's backends come from its source:
+// DNS, a fixed list, or leases. The API calls the result of resolving a service its answer.
 
 // Source is the request body of resolve.define. It specifies where a service's backends come from.
 // Set exactly one field.
@@ -66,7 +63,7 @@ type Lookup struct {
 	MaxAge string `json:"max_age,omitempty"`
 }
 
-// Backend is one network endpoint of a service.
+// Backend is one address of a service.
 type Backend struct {
 	Name     string `json:"name"`
 	Address  string `json:"address"`  // "host:port", with an IPv6 address in brackets
@@ -197,10 +194,10 @@ const (
 	FreshFor = 1500 * time.Millisecond
 )
 
-// Copy is the value of a service's key in [BucketResolved]. The resolver, which is the one Muster
-// process elected to resolve all services, publishes each answer there so that clients can watch
-// it. A Copy is a snapshot of an [Answer] at the time of the write, plus the fields that a reader
-// needs to decide later whether it is still fresh. B is [Backend] or a type that embeds it.
+// Copy is the value of a service's key in [BucketResolved]. The resolver publishes each answer there
+// so that clients can watch it. A Copy is a snapshot of an [Answer] at the time of the write, plus
+// the fields that a reader needs to decide later whether it is still fresh. B is [Backend] or a type
+// that embeds it.
 type Copy[B any] struct {
 	Service    string    `json:"service"`
 	Status     string    `json:"status"` // [StatusFresh], [StatusStale] or [StatusUnresolved]

@@ -2,21 +2,18 @@ package wire
 
 import "strconv"
 
-// This file defines the messages and keys of rollouts. A rollout applies one change to the agents
-// (workloads) of many hives (managed hosts), a few hives at a time, and stops if the changed hives
-// do not stay healthy. In the API, "return" means roll back, and "off" means out of sync: the state
-// that a hive reports differs from its desired state. A name such as rollout.start is short for the
-// request subject muster.rollout.start.<rollout>.
+// This file defines the messages and keys of rollouts. In the API, "return" means roll back, and
+// "off" means out of sync.
 
-// Names of the rollout service and its JetStream resources.
+// Names of the rollout function and its JetStream resources.
 const (
-	// Rollout is the name of the function (NATS micro service) that runs rollouts.
+	// Rollout is the name of the function that runs rollouts.
 	Rollout = "rollout"
 	// BucketRollouts stores the state of each rollout under the rollout's name. Keys that begin
 	// with "_" hold auxiliary data.
 	BucketRollouts = "muster_rollouts"
-	// DurableRollout is the durable consumer on [BucketRollouts] that distributes unfinished
-	// rollouts among Muster's processes.
+	// DurableRollout is the durable consumer on [BucketRollouts] that distributes unfinished rollouts
+	// among the replicas.
 	DurableRollout = "muster-rollout"
 
 	// KeyRolloutsActive is the key that lists the rollouts that may be running, paused or rolling
@@ -48,9 +45,9 @@ func RolloutUnhealthyKey(agent string) string { return rolloutHivesPrefix + "_un
 // Attribution of a hive's change to the rollout that made it, for the hive's history.
 const (
 	// HeaderRollout is the request header in which a rollout sends its name when it changes a hive.
-	// Muster ignores it if the NATS server identifies the requesting user, so that such a user
-	// cannot pose as a rollout. In the recommended setup, the server identifies every user except
-	// admins and Muster's own services.
+	// Muster ignores it if the NATS server identifies the requesting user, so that such a user cannot
+	// pose as a rollout. In the recommended setup, the server identifies every user except admins and
+	// Muster's own functions.
 	HeaderRollout = "Muster-Rollout"
 	// ByRollout, followed by the rollout's name, is recorded as the author and the cause of such a
 	// change; see [HistoryLine].
@@ -100,7 +97,7 @@ const (
 type RolloutStart struct {
 	Select map[string]string `json:"select,omitzero"` // the hives that have all of these labels
 	Hives  []string          `json:"hives,omitzero"`  // the hives with these names
-	All    bool              `json:"all,omitzero"`    // every hive that has a desired state
+	All    bool              `json:"all,omitzero"`    // every hive that has a declaration
 	// Agents is the change to make on each hive, by agent name, as in [Apply.Agents].
 	Agents map[string]*Agent `json:"agents"`
 	// Steps gives the total number of hives to have changed by the end of each step, as a count or

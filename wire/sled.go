@@ -5,15 +5,10 @@ import (
 	"strconv"
 )
 
-// This file defines the requests that a sled (one server of a rack) serves. Muster's join service
-// sends them to set up a rack, and sleds send some to each other.
-//
-// Each sled holds one share of its rack's secret. An epoch is one numbered version of the members
-// and their shares. One sled, the coordinator, creates and distributes the shares. The members
-// prepare the epoch by storing their shares, and then commit it. A generation is the version number
-// of a network config. The messages that carry shares are in package functions/join/quorum.
+// This file defines the requests that a sled serves. The join function sends them to set up a rack, and
+// sleds send some to each other. The messages that carry shares are in package functions/join/quorum.
 
-// Operations of a sled. Their subjects are muster.sled.<part>.<serial>.<op>; see [SledSubject].
+// Ops of a sled. Their subjects are muster.sled.<part>.<serial>.<op>; see [SledSubject].
 const (
 	SledIdentity          = "identity"           // returns the sled's [Identity]
 	SledReconfigure       = "reconfigure"        // makes the sled the coordinator of an epoch
@@ -30,7 +25,7 @@ const (
 // Identity describes a sled and its progress in joining a rack. It is the reply to [SledIdentity],
 // and the value with which the sled announces itself in [BucketSleds].
 type Identity struct {
-	Baseboard Baseboard `json:"baseboard"` // the sled's part and serial number
+	Baseboard Baseboard `json:"baseboard"`
 	// ExchangeKey is the public key with which shares are encrypted for this sled. It is a NATS
 	// curve key, which begins with "X".
 	ExchangeKey string `json:"exchange_key"`
@@ -58,8 +53,7 @@ type Identity struct {
 
 	// Slot is the sled's physical position in its rack, if configured.
 	Slot *int `json:"slot,omitzero"`
-	// Hive is set if the sled's process also manages workloads. It is the name under which the sled
-	// acts as a hive (managed host).
+	// Hive is the sled's name as a hive, if its process is also one.
 	Hive string `json:"hive,omitzero"`
 	// Twin is true if the sled has detected another process with the same part and serial number.
 	Twin bool `json:"twin,omitzero"`
@@ -78,14 +72,14 @@ type SledClock struct {
 // SledAsker is a [SledIdentity] request that also asks for [Identity.Clock]. Its body is an empty
 // JSON object, and the header [HeaderAsker] names the sender.
 type SledAsker struct {
-	// Process is empty if the join service sends the request. A sled that queries its own subject,
-	// to detect a duplicate of itself, sets Process to its [SledClock.Process].
+	// Process is empty if the join function sends the request. A sled that queries its own subject, to
+	// detect a duplicate of itself, sets Process to its [SledClock.Process].
 	Process string `json:"-"`
 }
 
 // Headers returns the NATS headers to send with the request.
 func (a SledAsker) Headers() map[string]string {
-	return map[string]string{HeaderAsker: cmp.Or(a.Process, Join)} // Join is the name of the join service
+	return map[string]string{HeaderAsker: cmp.Or(a.Process, Join)}
 }
 
 // SledTrial marks a network config as provisional: the sled rolls back unless the operator confirms
@@ -99,9 +93,9 @@ type SledTrial struct {
 	Back RackNetwork `json:"back" empty:"left out"`
 }
 
-// StartSled is the request body of [SledStart], which makes the sled run its start hook (an
-// operator's shell command) to launch its sled agent (its local management software). The format
-// follows the start request of the sled agent in Oxide Computer's racks.
+// StartSled is the request body of [SledStart], which makes the sled run its start hook to launch
+// its sled agent, the software that manages the sled locally. The format follows the start request
+// of the sled agent in Oxide Computer's racks.
 type StartSled struct {
 	Generation    uint64        `json:"generation"`     // always 0; unrelated to network generations
 	SchemaVersion uint64        `json:"schema_version"` // always 1
@@ -184,7 +178,7 @@ type SledForget struct {
 // Headers returns the NATS headers to send with the request.
 func (f SledForget) Headers() map[string]string { return SledEpoch{Epoch: f.Epoch}.Headers() }
 
-// SledSubject returns the request subject of one operation of the sled b.
+// SledSubject returns the request subject of one op of the sled b.
 func SledSubject(b Baseboard, op string) string {
 	return root + ".sled." + b.PartNumber + "." + b.SerialNumber + "." + op
 }

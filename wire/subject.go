@@ -2,10 +2,8 @@ package wire
 
 import "strings"
 
-// This file builds and parses the NATS subjects of requests and replies. Muster consists of
-// functions, each of which is a NATS micro service with a set of ops (operations). A replica is a
-// `muster serve` process, which runs the functions. Other packages must use these helpers instead of
-// spelling out subjects.
+// This file builds and parses the NATS subjects of requests and replies. Other packages must use
+// these helpers instead of spelling out subjects.
 
 // Functions is the first part of the NATS user name of every replica, as in "function.all". The
 // replicas' inboxes are therefore below the prefix that [Inbox] returns for Functions.
@@ -13,10 +11,10 @@ const Functions = "function"
 
 // Names of functions, as they appear in subjects. See also [Rollout] and [Sled].
 const (
-	Declare = "declare" // stores the desired state of hosts
-	Join    = "join"    // adds racks of servers to the cluster
+	Declare = "declare" // stores declarations
+	Join    = "join"    // adds racks to the fleet
 	Resolve = "resolve" // provides service discovery
-	Hive    = "hive"    // the program on each managed host
+	Hive    = "hive"    // the `muster hive` process
 )
 
 const (
@@ -27,8 +25,8 @@ const (
 
 	// Second tokens of the subjects that are stored in streams instead of being served as requests.
 	eventToken   = "event"   // changes to stored records
-	triggerToken = "trigger" // asynchronous requests
-	deadToken    = "dead"    // dead letters: asynchronous requests that failed permanently
+	triggerToken = "trigger" // triggers
+	deadToken    = "dead"    // dead letters
 )
 
 // Subject returns the subject of a request: muster.<function>.<op>[.<id>…]. The ids are the names
@@ -50,15 +48,15 @@ func RequestSubjects(function, op string, ids int) string {
 // FunctionSubjects returns the wildcard subject that matches all requests to a function.
 func FunctionSubjects(function string) string { return root + "." + function + ".>" }
 
-// SledSubjects returns the wildcard subject that matches one op on every sled (server of a rack).
-// The wildcards stand for the sled's part and serial number.
+// SledSubjects returns the wildcard subject that matches one op on every sled. The wildcards stand
+// for the sled's part and serial number.
 func SledSubjects(op string) string { return root + "." + Sled + ".*.*." + op }
 
-// HeartbeatSubject returns the subject on which the replicas of a function exchange heartbeats. It cannot
-// collide with an op, because no op's name begins with an underscore.
+// HeartbeatSubject returns the subject on which the replicas of a function exchange heartbeats. It
+// cannot collide with an op, because no op's name begins with an underscore.
 func HeartbeatSubject(function string) string { return Subject(function, heartbeatToken) }
 
-// IsHeartbeatSubject reports whether subject is the heartbeat subject of any function; see [HeartbeatSubject].
+// IsHeartbeatSubject reports whether subject is the [HeartbeatSubject] of any function.
 func IsHeartbeatSubject(subject string) bool {
 	return strings.HasSuffix(subject, "."+heartbeatToken) && strings.HasPrefix(subject, root+".")
 }

@@ -8,7 +8,7 @@ import (
 	"muster/wire"
 )
 
-func TestSubjects_AreThoseOfTheContract(t *testing.T) {
+func TestSubjects_MatchTheContract(t *testing.T) {
 	for got, want := range map[string]string{
 		wire.Subject(wire.Declare, "set", "h1", "atlas"):          "muster.declare.set.h1.atlas",
 		wire.Subject(wire.Declare, "list"):                        "muster.declare.list",
@@ -37,16 +37,16 @@ func TestSubjects_AreThoseOfTheContract(t *testing.T) {
 
 func TestIsStray(t *testing.T) {
 	for subject, want := range map[string]bool{
-		"muster.trigger.declare.set.h1.a": false, "muster.trigger.join.frob": false, // an op that is none is the function's to say
+		"muster.trigger.declare.set.h1.a": false, "muster.trigger.join.frob": false, // the function itself rejects an unknown op
 		"muster.trigger.declare": true, "muster.trigger.nosuch.op.a": true, "muster.trigger.declares.set": true, "muster.trigger.hive.set": true,
 	} {
 		if got := wire.IsStray(subject); got != want {
-			t.Errorf("%s is a stray: %v", subject, got)
+			t.Errorf("IsStray(%q) = %v", subject, got)
 		}
 	}
 }
 
-func TestHeaderNames_AreThoseOfTheContract(t *testing.T) {
+func TestHeaderNames_MatchTheContract(t *testing.T) {
 	for got, want := range map[string]string{
 		wire.HeaderRequestID: "Muster-Request-Id", wire.HeaderTimeout: "Muster-Timeout",
 		wire.HeaderAPIVersion: "Muster-Api-Version", wire.HeaderTraceparent: "traceparent",
@@ -64,7 +64,7 @@ func TestHeaderNames_AreThoseOfTheContract(t *testing.T) {
 	}
 }
 
-func TestSubject_IDsComeBack(t *testing.T) {
+func TestSubject_IDsRoundTrip(t *testing.T) {
 	for _, ids := range [][]string{{"h1"}, {"h1", "atlas"}, {"913-0000019", "2FAKE003"}, {"set", "set", "declare"}} {
 		subject := wire.Subject(wire.Declare, "set", ids...)
 		if got := wire.SubjectIDs(nil, subject, wire.Declare, "set"); !slices.Equal(got, ids) {
@@ -72,10 +72,10 @@ func TestSubject_IDsComeBack(t *testing.T) {
 		}
 	}
 	for subject, want := range map[string][]string{
-		"muster.declare.list":        nil, // no tokens behind the op
+		"muster.declare.list":        nil, // no tokens after the op
 		"muster.declare.set..a":      {"", "a"},
 		"muster.declare.set.h1.a.b":  {"h1", "a", "b"},
-		"muster.declare.settle.h1.a": nil, // another op that begins alike
+		"muster.declare.settle.h1.a": nil, // another op with the same prefix
 	} {
 		op := "set"
 		if strings.HasSuffix(subject, "list") {
@@ -87,16 +87,16 @@ func TestSubject_IDsComeBack(t *testing.T) {
 	}
 }
 
-func TestSubject_KeysComeBack(t *testing.T) {
+func TestSubject_KeysRoundTrip(t *testing.T) {
 	for _, key := range []string{"h1", "913-0000019.2FAKE003", wire.IdempotencyKey("set", []string{"h1", "a"}, "r1")} {
 		if got := wire.SubjectKey(wire.BucketWanted, wire.KeySubject(wire.BucketWanted, key)); got != key {
-			t.Errorf("key %q comes back as %q", key, got)
+			t.Errorf("key %q round-trips to %q", key, got)
 		}
 	}
 }
 
-// A memo belongs to its subject, and can neither be a record nor be listed as one.
-func TestMemoKey_IsOnlyItsOwn(t *testing.T) {
+// An idempotency key is unique to its subject, and cannot be mistaken for the key of a record.
+func TestIdempotencyKey_DoesNotCollide(t *testing.T) {
 	seen := map[string]string{}
 	for _, op := range []string{"set", "create", "apply"} {
 		for _, ids := range [][]string{{"h1"}, {"h1", "a"}, {"a", "h1"}, {"h1", "r1"}} {
@@ -104,11 +104,11 @@ func TestMemoKey_IsOnlyItsOwn(t *testing.T) {
 				key := wire.IdempotencyKey(op, ids, id)
 				what := strings.Join(append(append([]string{op}, ids...), id), " ")
 				if other, taken := seen[key]; taken {
-					t.Errorf("%q is the memo of %s and of %s", key, what, other)
+					t.Errorf("%q is the idempotency key of %s and of %s", key, what, other)
 				}
 				seen[key] = what
 				if wire.ValidName(key) || !strings.Contains(key, ".") {
-					t.Errorf("memo key %q looks like a record's", key)
+					t.Errorf("idempotency key %q looks like a record's", key)
 				}
 			}
 		}

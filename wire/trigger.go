@@ -7,11 +7,9 @@ import (
 	"strings"
 )
 
-// This file defines the streams, subjects and ids of triggers. A trigger is an asynchronous
-// request: a CloudEvent whose data is the request body, which waits in a stream and gets no reply.
-// Its subject names a function (one of Muster's NATS micro services), an op (operation) of that
-// function, and the ids (names) that the op acts on. A trigger that fails permanently is moved to a
-// second stream, as a dead letter.
+// This file defines the streams, subjects and ids of triggers and dead letters. A trigger is a
+// CloudEvent whose data is the request body. Its subject names a function, an op, and the ids that
+// the op acts on.
 
 // The streams of triggers and of dead letters.
 const (
@@ -80,8 +78,9 @@ func TriggerID(source, id string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// TriggerIdempotencyKey returns the bucket key of the idempotency record that stores a trigger's outcome.
-// It cannot collide with the [IdempotencyKey] of an ordinary request, because request ids contain no "=".
+// TriggerIdempotencyKey returns the bucket key of the idempotency record that stores a trigger's
+// outcome. It cannot collide with the [IdempotencyKey] of an ordinary request, because request ids
+// contain no "=".
 func TriggerIdempotencyKey(op string, ids []string, triggerID string) string {
 	return IdempotencyKey(op, ids, "="+triggerID)
 }
