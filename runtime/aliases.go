@@ -22,11 +22,10 @@ import (
 // This file re-exports the most used names of the runtime's subpackages, so that most programs need
 // to import only package runtime. Each original has the full documentation.
 
-// Types that describe a function (a stateless service on NATS) and types for reading buckets. A
-// trigger is an asynchronous request, queued in a stream.
+// Types that describe a function, and types for reading buckets.
 type (
-	Function        = spec.Function        // a service: its ops and the resources it uses
-	Op              = spec.Op              // one operation of a function
+	Function        = spec.Function        // a function's ops and the resources that it uses
+	Op              = spec.Op              // one op of a function
 	Request[In any] = spec.Request[In]     // a decoded request, as passed to a handler
 	Use             = spec.Use             // a function's access to a key-value bucket
 	Key             = spec.Key             // a function's access to a single key
@@ -50,20 +49,19 @@ type (
 	Item[T any]     = watch.Item[T]        // one key of a Mirror
 )
 
-// The definitions of Muster's buckets and streams. A hive is a managed host. A rack is a group of
-// machines, called sleds, that join a cluster together.
+// The definitions of Muster's buckets and streams.
 var (
-	Wanted   = spec.Wanted   // bucket: the desired state of each hive
-	Reported = spec.Reported // bucket: the observed state of each hive
+	Wanted   = spec.Wanted   // bucket: each hive's declaration
+	Reported = spec.Reported // bucket: each hive's report
 	Racks    = spec.Racks    // bucket: the join progress of each rack
 	Networks = spec.Networks // bucket: the network configs of racks
 	Sleds    = spec.Sleds    // bucket: the sleds that are online
-	Services = spec.Services // bucket: the definition and last known backends of each discoverable service
-	Backends = spec.Backends // bucket: the leases of registered service backends
-	Resolved = spec.Resolved // bucket: each such service's current lookup result, which expires unless rewritten
+	Services = spec.Services // bucket: the definition and last known backends of each service
+	Backends = spec.Backends // bucket: the leases of backends
+	Resolved = spec.Resolved // bucket: each service's current lookup result, which expires unless rewritten
 	Events   = spec.Events   // stream: one event for each revision of a record
-	Triggers = spec.Triggers // stream: queued asynchronous requests
-	Dead     = spec.Dead     // stream: dead letters, the triggers that failed permanently
+	Triggers = spec.Triggers // stream: pending triggers
+	Dead     = spec.Dead     // stream: dead letters
 )
 
 // ErrSilent means that a request had no responder or got no reply in time. The request may have
@@ -149,7 +147,7 @@ func URL(url string) func(...nats.Option) (*nats.Conn, error) { return link.URL(
 // ErrNotPermitted means that the NATS user lacks permission to read a key.
 var ErrNotPermitted = watch.ErrNotPermitted
 
-// NewChangeSet returns an empty [ChangeSet] set.
+// NewChangeSet returns an empty [ChangeSet].
 func NewChangeSet() *ChangeSet { return watch.NewChangeSet() }
 
 // NewMirror returns an in-memory copy of a bucket, which stays empty until its Run method is
@@ -191,11 +189,11 @@ func DecodeEvent(header map[string][]string, body []byte) (event.Event, error) {
 	return trigger.DecodeEvent(header, body)
 }
 
-// FromDeadLetter converts a dead letter back to the original trigger, for replay. See [trigger.FromDeadLetter].
+// FromDeadLetter converts a dead letter back to the original trigger, for replay. See
+// [trigger.FromDeadLetter].
 func FromDeadLetter(subject string, header nats.Header, data []byte) *nats.Msg {
 	return trigger.FromDeadLetter(subject, header, data)
 }
 
-// Election is a leader election among the replicas (processes) that serve a function. See
-// [leader.Election].
+// Election is a leader election among the replicas that serve a function. See [leader.Election].
 type Election = leader.Election

@@ -11,10 +11,10 @@ import (
 	"muster/wire"
 )
 
-// Ask sends a request to a Muster function (NATS service), or to any service that uses the same
-// reply format, and decodes the response into reply, which may be nil. The time left until ctx's
-// deadline is sent in a header, so that the service can reply with a timeout error while the caller
-// is still waiting. If body has a method Headers() map[string]string, those headers are sent too.
+// Ask sends a request to a Muster function, or to any service that uses the same reply format, and
+// decodes the response into reply, which may be nil. The time left until ctx's deadline is sent in a
+// header, so that the service can reply with a timeout error while the caller is still waiting. If
+// body has a method Headers() map[string]string, those headers are sent too.
 //
 // Ask returns a [*wire.Error] if the service replied with an error or NATS is disconnected, and
 // [ErrSilent] if no reply arrived. Unknown fields in the reply are ignored. A malformed reply is an

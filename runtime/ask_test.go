@@ -12,8 +12,8 @@ import (
 	"muster/wire"
 )
 
-// Only what has the form of a reply counts as one, also where nothing of it is wanted.
-func TestAsk_TellsRepliesFromGarbage(t *testing.T) {
+// Ask rejects a malformed reply, even if the caller discards the reply.
+func TestAsk_RejectsMalformedReplies(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		nc := natstest.Connect(t, node.URL())
@@ -69,14 +69,14 @@ func TestAsk_TellsRepliesFromGarbage(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if err := bus.Ask(ctx, "nobody", nil, nil); !errors.Is(err, ErrSilent) {
-			t.Errorf("nobody there: %v", err)
+		if err := bus.Ask(ctx, "unserved", nil, nil); !errors.Is(err, ErrSilent) {
+			t.Errorf("without a responder: %v", err)
 		}
 	})
 }
 
-// Who is asked is told for how long it is waited: a service that takes longer must say so while somebody listens.
-func TestAsk_TellsForHowLongItWaits(t *testing.T) {
+// Ask sends its timeout, so that a slow service can reply with an error while the caller still waits.
+func TestAsk_SendsItsTimeout(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		nc := natstest.Connect(t, node.URL())
@@ -101,7 +101,7 @@ func TestAsk_TellsForHowLongItWaits(t *testing.T) {
 			}
 			h := <-headers
 			if d, err := time.ParseDuration(h.Get(wire.HeaderTimeout)); err != nil || d <= 0 || d > time.Minute {
-				t.Errorf("beside %T it is sent %v: %v", body, h, err)
+				t.Errorf("a body of type %T is sent with the headers %v: %v", body, h, err)
 			}
 			if _, labels := body.(bodyWithHeaders); labels && h.Get("Label") != "x" {
 				t.Errorf("the body's own headers: %v", h)

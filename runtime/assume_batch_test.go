@@ -16,12 +16,12 @@ import (
 
 // batchAssumptions cover JetStream's atomic batch publishing.
 var batchAssumptions = map[string]assumption{
-	"BatchIsStoredAsOne":           batchAsOne,
-	"FailedBatchStoresNothing":     failedBatch,
-	"BatchHasSuccessiveSequences":  successive,
-	"BatchMayHoldAThousand":        thousand,
-	"UnfinishedBatchStoresNothing": unfinished,
-	"BatchWithAnIdSentTwice":       batchTwice,
+	"BatchIsStoredAtomically":       atomicBatch,
+	"FailedBatchStoresNothing":      failedBatch,
+	"BatchHasSuccessiveSequences":   successiveSequences,
+	"BatchHoldsUpTo1000Messages":    batchLimit,
+	"UnfinishedBatchStoresNothing":  unfinishedBatch,
+	"ResentBatchWithAnIDIsRejected": batchTwice,
 }
 
 // batch stores messages atomically and returns the last message's sequence.
@@ -52,10 +52,10 @@ func (r *rawBucket) has(t testing.TB, key string) bool {
 
 // idempotencyRecord returns a message like the one in which the store saves a request's outcome.
 func (r *rawBucket) idempotencyRecord(id string) *nats.Msg {
-	return r.message("_req."+id, "memo", append(expecting(0), jetstream.MsgTTLHeader, "10m0s")...)
+	return r.message("_req."+id, "outcome", append(expecting(0), jetstream.MsgTTLHeader, "10m0s")...)
 }
 
-func batchAsOne(t *testing.T, r *rawBucket, key string) {
+func atomicBatch(t *testing.T, r *rawBucket, key string) {
 	seq := r.mustPublish(t, key, "1")
 	last, err := r.batch(t, r.idempotencyRecord(key), r.message(key, "2", expecting(seq)...))
 	if err != nil {
@@ -63,7 +63,7 @@ func batchAsOne(t *testing.T, r *rawBucket, key string) {
 	}
 	_, header, _ := r.get(t, r.stream.CachedInfo().Config.Name, `{"last_by_subj":"`+r.subject("_req."+key)+`"}`)
 	if header.Get(jetstream.MsgTTLHeader) != "10m0s" {
-		t.Errorf("the memo's headers: %v", header)
+		t.Errorf("the idempotency record's headers: %v", header)
 	}
 	e, kvErr := keyValue(t, r.nc, testBucket.Name).Get(within(t), key)
 	if kvErr != nil || e.Revision() != last || string(e.Value()) != "2" {
@@ -77,21 +77,21 @@ func failedBatch(t *testing.T, r *rawBucket, key string) {
 		t.Errorf("a stale record in a batch got %v", err)
 	}
 	if r.has(t, "_req."+key+"1") {
-		t.Error("the memo of a failed batch is stored")
+		t.Error("the idempotency record of a failed batch is stored")
 	}
-	r.mustPublish(t, "_req."+key+"2", "memo")
+	r.mustPublish(t, "_req."+key+"2", "outcome")
 	if _, err := r.batch(t, r.idempotencyRecord(key+"2"), r.message(key, "2", expecting(seq)...)); !isConflict(err) {
-		t.Errorf("a memo that exists got %v", err)
+		t.Errorf("an existing idempotency record got %v", err)
 	}
-	last, err := r.batch(t, r.idempotencyRecord(key+"3"), r.message(key, "2", expecting(seq)...)) // the failed ones hold nothing up
+	last, err := r.batch(t, r.idempotencyRecord(key+"3"), r.message(key, "2", expecting(seq)...)) // the failed batches do not block this one
 	if err != nil || last <= seq {
-		t.Errorf("the right batch got %d, %v", last, err)
+		t.Errorf("the valid batch got %d, %v", last, err)
 	}
 }
 
 // An idempotency record stores the record's revision as an offset from its own sequence, so no
 // other message may come between the messages of a batch.
-func successive(t *testing.T, r *rawBucket, key string) {
+func successiveSequences(t *testing.T, r *rawBucket, key string) {
 	var writers errgroup.Group
 	for w := range 4 {
 		writers.Go(func() error {
@@ -125,7 +125,7 @@ func successive(t *testing.T, r *rawBucket, key string) {
 }
 
 // The store's batches hold at most 901 messages, which must be within the server's limit.
-func thousand(t *testing.T, r *rawBucket, key string) {
+func batchLimit(t *testing.T, r *rawBucket, key string) {
 	messages := func(n int) []*nats.Msg {
 		msgs := make([]*nats.Msg, n)
 		for i := range msgs {
@@ -137,11 +137,11 @@ func thousand(t *testing.T, r *rawBucket, key string) {
 		t.Errorf("1,000 messages: %v", err)
 	}
 	if _, err := r.batch(t, messages(1001)...); err == nil {
-		t.Error("1,001 messages are taken now: the bound can rise")
+		t.Error("1,001 messages are accepted, so the store's limit can be raised")
 	}
 }
 
-func unfinished(t *testing.T, r *rawBucket, key string) {
+func unfinishedBatch(t *testing.T, r *rawBucket, key string) {
 	p, err := jetstreamext.NewBatchPublisher(r.js)
 	if err != nil {
 		t.Fatal(err)
@@ -149,7 +149,7 @@ func unfinished(t *testing.T, r *rawBucket, key string) {
 	if err := p.AddMsg(r.message(key, "1")); err != nil {
 		t.Fatal(err)
 	}
-	r.mustPublish(t, key+"-other", "1") // goes past it
+	r.mustPublish(t, key+"-other", "1") // an open batch does not block other writes
 	if r.has(t, key) {
 		t.Error("a message of an unfinished batch is stored")
 	}
@@ -169,11 +169,11 @@ func batchTwice(t *testing.T, r *rawBucket, key string) {
 		t.Fatal(err)
 	}
 	if _, err := send(); err == nil || err.ErrorCode != 10201 && err.ErrorCode != 10071 {
-		t.Errorf("the second copy got %v, want 10201 or, from one who has forgotten the id, 10071", err)
+		t.Errorf("the second copy got %v, want 10201 or, once the id has expired, 10071", err)
 	}
 }
 
-// An atomic batch survives what the store does after a silence: the same messages again are a conflict, not a second write.
+// The store resends a batch that was not acknowledged. The copy must conflict, and not be stored again.
 func TestAssumeBatchSentTwice(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newRawBucket(t, natstest.Start(t).URL(), 1)

@@ -19,7 +19,7 @@ func TestAssumeTooLargeIsNotSent(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		nc := natstest.Connect(t, natstest.Start(t, natstest.MaxPayload(4096)).URL())
 		if nc.MaxPayload() != 4096 {
-			t.Errorf("the client was told of %d", nc.MaxPayload())
+			t.Errorf("the client's maximum payload is %d, want 4096", nc.MaxPayload())
 		}
 		large := nats.NewMsg("subject")
 		large.Data = make([]byte, 4000)
@@ -44,18 +44,18 @@ func TestAssumeLongKeyEndsTheConnection(t *testing.T) {
 		if err := nc.Publish(wire.KeySubject("bucket", strings.Repeat("k", 4<<10)), nil); err != nil {
 			t.Fatal(err)
 		}
-		natstest.Eventually(t, limit, "the server hangs up", nc.IsClosed)
+		natstest.Eventually(t, limit, "the server closes the connection", nc.IsClosed)
 	})
 }
 
-// Subjects are lines: a space in a key makes another message of it, whose answer goes elsewhere.
+// The protocol separates fields with spaces, so a space in a key changes the reply subject.
 func TestAssumeSpaceInAKeyIsNotAnswered(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		if m, err := r.nc.RequestMsgWithContext(ctx, r.message("a b", "1")); err == nil {
-			t.Errorf("it was answered: %s", m.Data)
+			t.Errorf("the write got a reply: %s", m.Data)
 		}
 	})
 }
@@ -76,7 +76,7 @@ func TestAssumeNotConnectedFailsAtOnce(t *testing.T) {
 		if _, err := nc.RequestWithContext(within(t), "subject", nil); !errors.Is(err, nats.ErrReconnectBufExceeded) {
 			t.Errorf("request: %v", err)
 		}
-		wantWithin(t, began, 0, "the refusal")
+		wantWithin(t, began, 0, "the failure")
 	})
 }
 
@@ -84,7 +84,7 @@ func TestAssumeNotConnectedFailsAtOnce(t *testing.T) {
 // get no reply.
 func TestAssumeJetStreamVanishes(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		node := natstest.StartOne(t) // three without JetStream are not silent in the same way
+		node := natstest.StartOne(t) // a cluster without JetStream fails differently
 		r := newRawBucket(t, node.URL(), 1)
 		node.DisableJetStream()
 		if _, err := r.nc.RequestMsgWithContext(within(t), r.message("key", "1")); !errors.Is(err, nats.ErrNoResponders) {
@@ -101,7 +101,7 @@ func TestAssumeJetStreamVanishes(t *testing.T) {
 	})
 }
 
-// Who asks with an inbox of his own is told that nobody listens by a message with a status and no body.
+// A requester with its own inbox receives "no responders" as a message with a status and no body.
 func TestAssumeNoRespondersIsAStatus(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		nc := natstest.Connect(t, natstest.Start(t).URL())
@@ -109,52 +109,52 @@ func TestAssumeNoRespondersIsAStatus(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := nc.PublishRequest("nobody", sub.Subject, nil); err != nil {
+		if err := nc.PublishRequest("unserved", sub.Subject, nil); err != nil {
 			t.Fatal(err)
 		}
 		m, err := sub.NextMsgWithContext(within(t))
 		if !errors.Is(err, nats.ErrNoResponders) && (err != nil || m.Header.Get("Status") != "503" || len(m.Data) != 0) {
 			t.Errorf("got %v, %v", m, err)
 		}
-		heard := make(chan *nats.Msg, 1)
-		async, err := nc.Subscribe(nc.NewInbox(), func(m *nats.Msg) { heard <- m })
+		received := make(chan *nats.Msg, 1)
+		async, err := nc.Subscribe(nc.NewInbox(), func(m *nats.Msg) { received <- m })
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := nc.PublishRequest("nobody", async.Subject, nil); err != nil {
+		if err := nc.PublishRequest("unserved", async.Subject, nil); err != nil {
 			t.Fatal(err)
 		}
 		select {
-		case m := <-heard:
+		case m := <-received:
 			if m.Header.Get("Status") != "503" || len(m.Data) != 0 {
 				t.Errorf("got %v, %q", m.Header, m.Data)
 			}
 		case <-time.After(limit):
-			t.Error("nothing came")
+			t.Error("no status message arrived")
 		}
 	})
 }
 
-// A refused publish is answered by nobody; the connection is told its subject, in words.
-func TestAssumeRefusedPublishNamesItsSubject(t *testing.T) {
+// A denied publish gets no reply. The connection receives an error whose text names the subject.
+func TestAssumeDeniedPublishNamesItsSubject(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.With(func(o *server.Options) {
 			o.Users = []*server.User{{Username: "u", Password: "p", Permissions: &server.Permissions{
 				Publish: &server.SubjectPermission{Deny: []string{"denied.>"}},
 			}}}
 		}))
-		told := make(chan error, 1)
-		nc := natstest.Connect(t, node.URL(), nats.UserInfo("u", "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { told <- err }))
+		errs := make(chan error, 1)
+		nc := natstest.Connect(t, node.URL(), nats.UserInfo("u", "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { errs <- err }))
 		if err := nc.Publish("denied.subject", nil); err != nil {
 			t.Fatal(err)
 		}
 		select {
-		case err := <-told:
+		case err := <-errs:
 			if !errors.Is(err, nats.ErrPermissionViolation) || !strings.Contains(err.Error(), `Publish to "denied.subject"`) {
-				t.Errorf("told was %v", err)
+				t.Errorf("the error handler got %v", err)
 			}
 		case <-time.After(limit):
-			t.Error("nothing was told")
+			t.Error("the error handler was not called")
 		}
 	})
 }

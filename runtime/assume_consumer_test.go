@@ -17,12 +17,12 @@ import (
 // consumerAssumptions cover the behavior that [runtime.Bus.Follow] and the store's cached reads
 // rely on.
 var consumerAssumptions = map[string]assumption{
-	"NewConsumerTellsThatNothingIsThere": tellsNothing,
-	"NewConsumerBringsTheLastOfAKey":     bringsLast,
-	"FeedIsWithoutGaps":                  withoutGaps,
-	"HeartbeatHasAStatus":                heartbeat,
-	"ConsumerGoesWithItsSubscription":    goesWithSubscription,
-	"SourcedIdIsStoredOnce":              sourcedOnce,
+	"NewConsumerOfAnAbsentKeyHasNothingPending": nothingPending,
+	"NewConsumerDeliversTheLatestRevision":      deliversLatest,
+	"ConsumerDeliversWithoutGaps":               withoutGaps,
+	"HeartbeatHasAStatus":                       heartbeat,
+	"ConsumerExpiresWithoutASubscriber":         consumerExpires,
+	"SourcedIdIsStoredOnce":                     sourcedOnce,
 }
 
 // push creates a push consumer configured like Muster's and subscribes to its messages.
@@ -60,23 +60,23 @@ func next(t *testing.T, sub *nats.Subscription) *nats.Msg {
 	}
 }
 
-func tellsNothing(t *testing.T, r *rawBucket, key string) {
+func nothingPending(t *testing.T, r *rawBucket, key string) {
 	info, _ := r.push(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = r.subject(key) })
 	if info.NumPending != 0 || info.Delivered.Consumer != 0 {
 		t.Errorf("pending %d, delivered %d", info.NumPending, info.Delivered.Consumer)
 	}
 }
 
-func bringsLast(t *testing.T, r *rawBucket, key string) {
+func deliversLatest(t *testing.T, r *rawBucket, key string) {
 	r.mustPublish(t, key, "1")
 	seq := r.mustPublish(t, key, "2")
-	for range 20 { // on three servers a consumer may begin a little behind, and its first info may say that nothing is there
+	for range 20 { // on a cluster, a consumer may start slightly behind, and may first report nothing pending
 		_, sub := r.push(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = r.subject(key) })
 		for {
 			m := next(t, sub)
 			meta, err := m.Metadata()
 			if err != nil || meta.Sequence.Stream > seq {
-				t.Fatalf("delivered was %s, %+v, %v; the last is %d", m.Data, meta, err, seq)
+				t.Fatalf("delivered %s, %+v, %v; the latest revision is %d", m.Data, meta, err, seq)
 			}
 			if meta.Sequence.Stream == seq {
 				break
@@ -127,7 +127,7 @@ func heartbeat(t *testing.T, r *rawBucket, key string) {
 	}
 }
 
-func goesWithSubscription(t *testing.T, r *rawBucket, key string) {
+func consumerExpires(t *testing.T, r *rawBucket, key string) {
 	info, sub := r.push(t, func(c *jetstream.ConsumerConfig) {
 		c.FilterSubject, c.InactiveThreshold = r.subject(key), time.Second
 	})
@@ -135,7 +135,7 @@ func goesWithSubscription(t *testing.T, r *rawBucket, key string) {
 		t.Fatal(err)
 	}
 	natstest.Eventually(t, limit, "the consumer is gone", func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // of several servers none may answer while it goes
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // on a cluster, no server may reply during the deletion
 		defer cancel()
 		_, err := r.stream.Consumer(ctx, info.Name)
 		return errors.Is(err, jetstream.ErrConsumerNotFound)
@@ -164,7 +164,7 @@ func sourcedOnce(t *testing.T, r *rawBucket, _ string) {
 		}
 	}
 	all := create(jetstream.StreamConfig{Name: "once", Sources: sources, Duplicates: time.Minute})
-	natstest.Eventually(t, limit, "both are taken to their ends", func() bool {
+	natstest.Eventually(t, limit, "both sources are copied completely", func() bool {
 		info, err := all.Info(within(t))
 		if err != nil {
 			t.Fatal(err)
@@ -204,10 +204,10 @@ func TestAssumeDeletedStreamIsSilent(t *testing.T) {
 			t.Errorf("the old consumer: %v", err)
 		}
 		if m, err := sub.NextMsg(2500 * time.Millisecond); err == nil {
-			t.Errorf("the listener got %v: it is told now", m.Header)
+			t.Errorf("the subscriber got %v, want no notification", m.Header)
 		}
 		if s, err := r.js.Stream(within(t), wire.BucketStream(testBucket.Name)); err != nil || !s.CachedInfo().Created.After(r.stream.CachedInfo().Created) {
-			t.Errorf("the time it was made does not tell the new stream from the old: %v", err)
+			t.Errorf("the creation time does not distinguish the new stream from the old: %v", err)
 		}
 	})
 }

@@ -35,12 +35,12 @@ func TestAssumeMicroNames(t *testing.T) {
 			{Name: "as.sume", Version: "1.0.0"}, {Name: "", Version: "1.0.0"},
 		} {
 			if _, err := micro.AddService(nc, c); err == nil {
-				t.Errorf("service %q, version %q is taken now", c.Name, c.Version)
+				t.Errorf("service %q, version %q is accepted", c.Name, c.Version)
 			}
 		}
 		svc := newMicro(t, nc, func(micro.Request) {})
 		if err := svc.AddEndpoint("a.b", micro.HandlerFunc(func(micro.Request) {})); err == nil {
-			t.Error("an endpoint name with a dot is taken now")
+			t.Error("an endpoint name with a dot is accepted")
 		}
 	})
 }
@@ -80,8 +80,8 @@ func TestAssumeMicroHandlesOneAtATime(t *testing.T) {
 	})
 }
 
-// A service's subscriptions are one an endpoint and nine of its own, and show in the connection's number, by which package
-// runtime knows when they are gone.
+// Stop returns before the handlers do. A service has one subscription per endpoint and nine others,
+// so package runtime uses the connection's subscription count to detect when they are gone.
 func TestAssumeMicroStopReturnsEarly(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
@@ -110,7 +110,7 @@ func TestAssumeMicroStopReturnsEarly(t *testing.T) {
 		}
 		close(hold)
 		if m, err := sub.NextMsgWithContext(within(t)); err != nil || string(m.Data) != "late" {
-			t.Errorf("the handler's answer after Stop: %v, %v", m, err)
+			t.Errorf("the handler's reply after Stop: %v, %v", m, err)
 		}
 		natstest.Eventually(t, limit, "the subscriptions are gone", func() bool { return nc.NumSubscriptions() <= before })
 	})

@@ -12,13 +12,13 @@ import (
 )
 
 var readAssumptions = map[string]assumption{
-	"LeaderTellsTheLastMessage":  lastMessage,
-	"NothingThereIsItsOwnCode":   nothingThere,
-	"NextMessageOfAKey":          nextMessage,
-	"BindsAsAKVBucket":           bindsAsBucket,
-	"LastSequenceIsNeverBehind":  lastSequence,
-	"MissingStreamIsItsOwnCode":  missingStream,
-	"SubjectFilterListsKeysOnly": filterLists,
+	"LeaderReturnsTheLastMessage": lastMessage,
+	"MissingMessageHasItsOwnCode": missingMessage,
+	"NextMessageOfAKey":           nextMessage,
+	"BindsAsAKVBucket":            bindsAsBucket,
+	"LastSequenceIsNeverBehind":   lastSequence,
+	"MissingStreamHasItsOwnCode":  missingStream,
+	"SubjectFilterListsKeysOnly":  filterLists,
 }
 
 func lastMessage(t *testing.T, r *rawBucket, key string) {
@@ -26,12 +26,12 @@ func lastMessage(t *testing.T, r *rawBucket, key string) {
 		want := r.mustPublish(t, key, strconv.Itoa(i), "X-Test", strconv.Itoa(i))
 		seq, header, err := r.get(t, r.stream.CachedInfo().Config.Name, `{"last_by_subj":"`+r.subject(key)+`"}`)
 		if err != nil || seq != want || header.Get("X-Test") != strconv.Itoa(i) {
-			t.Fatalf("got %d, %v, %v; acknowledged was %d", seq, header, err, want)
+			t.Fatalf("got %d, %v, %v; the acknowledged sequence is %d", seq, header, err, want)
 		}
 	}
 }
 
-func nothingThere(t *testing.T, r *rawBucket, key string) {
+func missingMessage(t *testing.T, r *rawBucket, key string) {
 	last := r.mustPublish(t, key, "1")
 	for _, body := range []string{
 		`{"last_by_subj":"` + r.subject("nothing") + `"}`,
@@ -57,7 +57,7 @@ func nextMessage(t *testing.T, r *rawBucket, key string) {
 	for from, want := range map[uint64]uint64{first: first, first + 1: second, second: second} {
 		seq, _, err := r.get(t, r.stream.CachedInfo().Config.Name, fmt.Sprintf(`{"next_by_subj":%q,"seq":%d}`, r.subject(key), from))
 		if err != nil || seq != want {
-			t.Errorf("the next from %d is %d, %v; want %d", from, seq, err, want)
+			t.Errorf("the next message from %d is %d, %v; want %d", from, seq, err, want)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func lastSequence(t *testing.T, r *rawBucket, key string) {
 		seq := r.mustPublish(t, key, "1")
 		info, err := r.stream.Info(within(t))
 		if err != nil || info.State.LastSeq < seq {
-			t.Fatalf("last sequence %d, %v; acknowledged was %d", info.State.LastSeq, err, seq)
+			t.Fatalf("last sequence %d, %v; the acknowledged sequence is %d", info.State.LastSeq, err, seq)
 		}
 	}
 }
@@ -108,6 +108,6 @@ func filterLists(t *testing.T, r *rawBucket, key string) {
 		listed = append(listed, subject)
 	}
 	if !slices.Contains(listed, r.subject(key)) || slices.Contains(listed, r.subject("_req."+key+".id")) {
-		t.Errorf("listed are %q", listed)
+		t.Errorf("the filter lists %q", listed)
 	}
 }

@@ -117,7 +117,7 @@ func (r *rawBucket) get(t testing.TB, stream, body string) (seq uint64, header n
 		} `json:"message"`
 	}
 	if err := json.Unmarshal(reply.Data, &got); err != nil {
-		t.Fatalf("answer %q: %v", reply.Data, err)
+		t.Fatalf("reply %q: %v", reply.Data, err)
 	}
 	if len(got.Message.Header) > 0 {
 		if header, err = nats.DecodeHeadersMsg(got.Message.Header); err != nil {
@@ -153,22 +153,22 @@ func TestAssumeOfOneServer(t *testing.T) {
 	}
 }
 
-// firstWrite waits until the stream takes writes. The first write that expects a sequence must run
+// firstWrite waits until the stream accepts writes. The first write that expects a sequence must run
 // alone, because it creates a map that nats-server 2.15.2 reads without a lock.
 func (r *rawBucket) firstWrite(t *testing.T) {
-	natstest.Eventually(t, limit, "the stream takes writes", func() bool {
+	natstest.Eventually(t, limit, "the stream accepts writes", func() bool {
 		_, err := r.nc.RequestMsgWithContext(within(t), r.message("first", "1", expecting(0)...))
 		return err == nil
 	})
 }
 
 var writeAssumptions = map[string]assumption{
-	"StaleWriteIsAConflict":           staleWrite,
-	"OneOfManyWritersWins":            oneWins,
-	"CreateNeedsTheMarkersSequence":   overMarker,
-	"MessageIdIsNoMemo":               messageID,
-	"KVMarkersHaveAHeader":            markerHeaders,
-	"LibraryMissesConflictsOfACreate": libraryMisses,
+	"StaleWriteIsAConflict":                staleWrite,
+	"OneOfManyWritersWins":                 oneWins,
+	"CreateNeedsTheMarkersSequence":        overMarker,
+	"MessageIDDoesNotMakeAWriteIdempotent": messageID,
+	"KVMarkersHaveAHeader":                 markerHeaders,
+	"LibraryMissesConflictsOfACreate":      libraryMisses,
 }
 
 func staleWrite(t *testing.T, r *rawBucket, key string) {
@@ -176,7 +176,7 @@ func staleWrite(t *testing.T, r *rawBucket, key string) {
 	for _, stale := range []uint64{0, seq - 1, seq + 1} {
 		_, err := r.publish(t, key, "2", expecting(stale)...)
 		if err == nil || err.ErrorCode != 10071 && (r.copies == 1 || err.ErrorCode != 10164) {
-			t.Errorf("a write behind %d, where %d is the last, got %v", stale, seq, err)
+			t.Errorf("a write that expects revision %d instead of %d got %v", stale, seq, err)
 		}
 	}
 	if next := r.mustPublish(t, key, "2", expecting(seq)...); next <= seq {
@@ -205,7 +205,7 @@ func oneWins(t *testing.T, r *rawBucket, key string) {
 		}
 		others.Wait()
 		if len(won) != 1 {
-			t.Fatalf("%d writers behind %d won", len(won), last)
+			t.Fatalf("%d writers that expected revision %d succeeded, want 1", len(won), last)
 		}
 		last = won[0]
 		r.settle(t)
@@ -238,10 +238,10 @@ func overMarker(t *testing.T, r *rawBucket, key string) {
 func libraryMisses(t *testing.T, _ *rawBucket, _ string) {
 	bare := &jetstream.APIError{Code: 400, ErrorCode: 10164}
 	if errors.Is(bare, jetstream.ErrKeyExists) {
-		t.Error("errors.Is(ErrKeyExists) knows 10164 now")
+		t.Error("errors.Is(ErrKeyExists) matches 10164")
 	}
 	if !errors.Is(&jetstream.APIError{Code: 400, ErrorCode: 10071}, jetstream.ErrKeyExists) {
-		t.Error("errors.Is(ErrKeyExists) does not know 10071 any more")
+		t.Error("errors.Is(ErrKeyExists) does not match 10071")
 	}
 }
 
@@ -253,9 +253,9 @@ func messageID(t *testing.T, r *rawBucket, key string) {
 	again, err := r.publish(t, key, "1", headers...)
 	switch {
 	case r.copies == 1 && (err == nil || err.ErrorCode != 10071):
-		t.Errorf("a repeated id on one server got %d, %v; believed is 10071", again, err)
+		t.Errorf("a repeated id on one server got %d, %v; want 10071", again, err)
 	case r.copies > 1 && (err != nil || again != seq):
-		t.Errorf("a repeated id on three servers got %d, %v; believed is a duplicate of %d", again, err, seq)
+		t.Errorf("a repeated id on three servers got %d, %v; want a duplicate of %d", again, err, seq)
 	}
 }
 
@@ -275,7 +275,7 @@ func markerHeaders(t *testing.T, r *rawBucket, key string) {
 	}
 }
 
-// The codes that the product tells apart are those the server documents.
+// The error codes on which Muster branches are those that the server defines.
 func TestAssumeErrorCodes(t *testing.T) {
 	t.Parallel()
 	for want, is := range map[int]server.ErrorIdentifier{
@@ -289,14 +289,14 @@ func TestAssumeErrorCodes(t *testing.T) {
 		10210: server.JSAtomicPublishTooManyInflight,
 		10158: server.JSStreamDuplicateMessageConflict,
 		10201: server.JSAtomicPublishContainsDuplicateMessageErr,
-		// no room
+		// storage is exhausted
 		10002: server.JSAccountResourcesExceededErr,
 		10023: server.JSInsufficientResourcesErr,
 		10047: server.JSStorageResourcesExceededErr,
 		10077: server.JSStreamStoreFailedF,
 	} {
 		if int(is) != want {
-			t.Errorf("the server's code is %d, the product's is %d", is, want)
+			t.Errorf("the server's code is %d, Muster expects %d", is, want)
 		}
 	}
 }

@@ -12,14 +12,14 @@ import (
 
 // ttlAssumptions cover per-message TTLs.
 var ttlAssumptions = map[string]assumption{
-	"MessageWithATTLGoes":         ttlGoes,
-	"UpdateDropsTheTTL":           updateDrops,
-	"PublishWithATTLRenewsIt":     publishRenews,
-	"TTLUnderASecondIsRefused":    shortTTL,
-	"FractionOfATTLIsDropped":     fraction,
-	"NothingStandsBehindAMemo":    nothingBehind,
-	"ExpiredKeyIsCreatedFromZero": createdFromZero,
-	"ExpiryUncoversWhatWasBefore": uncovers,
+	"MessageWithATTLExpires":                 ttlExpires,
+	"UpdateDropsTheTTL":                      updateDrops,
+	"PublishWithATTLRenewsIt":                publishRenews,
+	"TTLUnderASecondIsRejected":              shortTTL,
+	"FractionOfATTLIsDropped":                fraction,
+	"ExpiredIdempotencyRecordLeavesNoMarker": expiryLeavesNoMarker,
+	"ExpiredKeyIsCreatedFromZero":            createdFromZero,
+	"ExpiryExposesThePreviousRevision":       expiryExposesPrevious,
 }
 
 func (r *rawBucket) waitGone(t *testing.T, key string) {
@@ -37,7 +37,7 @@ func failUnlessLate(t *testing.T, began time.Time, d time.Duration, failure any)
 	t.Fatal(failure)
 }
 
-func ttlGoes(t *testing.T, r *rawBucket, key string) {
+func ttlExpires(t *testing.T, r *rawBucket, key string) {
 	began := time.Now()
 	r.mustPublish(t, key, "1", jetstream.MsgTTLHeader, "1s")
 	if !r.has(t, key) {
@@ -61,7 +61,7 @@ func updateDrops(t *testing.T, r *rawBucket, key string) {
 	r.mustPublish(t, key+"-later", "1", jetstream.MsgTTLHeader, "1s")
 	r.waitGone(t, key+"-later")
 	if !r.has(t, key) {
-		t.Error("the key expired: kv update keeps the TTL now")
+		t.Error("the key expired: kv update keeps the TTL")
 	}
 }
 
@@ -91,19 +91,19 @@ func fraction(t *testing.T, r *rawBucket, key string) {
 
 func shortTTL(t *testing.T, r *rawBucket, key string) {
 	if _, err := r.publish(t, key, "1", jetstream.MsgTTLHeader, "500ms"); err == nil {
-		t.Error("half a second is taken now")
+		t.Error("a TTL of 500 ms is accepted")
 	}
 }
 
 // An expired message leaves no delete marker if the bucket has no marker TTL.
-func nothingBehind(t *testing.T, r *rawBucket, key string) {
-	seq, err := r.batch(t, r.message("_req."+key, "memo", append(expecting(0), jetstream.MsgTTLHeader, "1s")...), r.message(key, "1"))
+func expiryLeavesNoMarker(t *testing.T, r *rawBucket, key string) {
+	seq, err := r.batch(t, r.message("_req."+key, "outcome", append(expecting(0), jetstream.MsgTTLHeader, "1s")...), r.message(key, "1"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.waitGone(t, "_req."+key)
 	if _, _, err := r.get(t, r.stream.CachedInfo().Config.Name, `{"next_by_subj":"`+r.subject("_req."+key)+`","seq":1}`); err == nil {
-		t.Error("something is left of the memo")
+		t.Error("the expired idempotency record left a message")
 	}
 	if last, err := r.batch(t, r.idempotencyRecord(key), r.message(key, "2", expecting(seq)...)); err != nil {
 		t.Errorf("the id cannot be used again: %d, %v", last, err)
@@ -112,7 +112,7 @@ func nothingBehind(t *testing.T, r *rawBucket, key string) {
 
 // A TTL expires one revision, not the key, and exposes the previous revision. Buckets with expiring
 // keys therefore need a history of 1.
-func uncovers(t *testing.T, r *rawBucket, key string) {
+func expiryExposesPrevious(t *testing.T, r *rawBucket, key string) {
 	first := r.mustPublish(t, key, "1")
 	second := r.mustPublish(t, key, "2", append(expecting(first), jetstream.MsgTTLHeader, "1s")...)
 	natstest.Eventually(t, limit, "the second revision has expired", func() bool {
@@ -121,7 +121,7 @@ func uncovers(t *testing.T, r *rawBucket, key string) {
 	})
 	seq, _, err := r.get(t, r.stream.CachedInfo().Config.Name, `{"last_by_subj":"`+r.subject(key)+`"}`)
 	if err != nil || seq != first {
-		t.Errorf("the last is now %d, %v; believed is the one before, %d", seq, err, first)
+		t.Errorf("the latest revision is %d, %v; want the previous one, %d", seq, err, first)
 	}
 }
 
@@ -141,7 +141,7 @@ func (r *rawBucket) markExpiry(t testing.TB, ttl time.Duration) {
 	}
 }
 
-// With a TTL for markers an expiry leaves one: a purge, for those who watch.
+// If the bucket has a marker TTL, an expiry leaves a marker, which watchers see as a purge.
 func TestAssumeExpiryMarker(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newRawBucket(t, natstest.Start(t).URL(), 1)
@@ -173,7 +173,7 @@ func TestAssumeExpiryMarker(t *testing.T) {
 	})
 }
 
-// A TTL for markers is also the least TTL of a message: a shorter one is raised to it, without a word.
+// The marker TTL is also the minimum TTL of a message. The server silently raises a shorter one.
 func TestAssumeMarkerTTLRaisesTTLs(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newRawBucket(t, natstest.Start(t).URL(), 1)

@@ -32,7 +32,7 @@ func benchStore(b *testing.B) *store.Store[tally] {
 	return s
 }
 
-// Everybody changes one key: group commit.
+// All callers change one key, so their changes share writes.
 func BenchmarkUpdateHot(b *testing.B) {
 	s := benchStore(b)
 	b.RunParallel(func(pb *testing.PB) {
@@ -45,7 +45,7 @@ func BenchmarkUpdateHot(b *testing.B) {
 	})
 }
 
-// Everybody changes a key of his own: a write each.
+// Each caller changes its own key, so each change is one write.
 func BenchmarkUpdateOwn(b *testing.B) {
 	s := benchStore(b)
 	var callers atomic.Int64
@@ -60,7 +60,7 @@ func BenchmarkUpdateOwn(b *testing.B) {
 	})
 }
 
-// Everybody changes a key of his own, with a request id: an atomic batch of record and memo.
+// Each caller changes its own key with a request id, so each write includes an idempotency record.
 func BenchmarkUpdateOwnWithID(b *testing.B) {
 	s := benchStore(b)
 	var callers atomic.Int64
@@ -75,7 +75,7 @@ func BenchmarkUpdateOwnWithID(b *testing.B) {
 	})
 }
 
-// Everybody reads one key.
+// All callers read one key.
 func BenchmarkView(b *testing.B) {
 	s := benchStore(b)
 	update(b, s, "hot", store.Origin{}, add("a"))
@@ -89,7 +89,7 @@ func BenchmarkView(b *testing.B) {
 	})
 }
 
-// Everybody reads a key of his own.
+// Each caller reads its own key.
 func BenchmarkViewOwn(b *testing.B) {
 	s := benchStore(b)
 	var callers atomic.Int64
@@ -108,7 +108,7 @@ func BenchmarkViewOwn(b *testing.B) {
 	})
 }
 
-// Everybody reads a key of his own while one key is written: young, and when it has as many revisions as the bucket keeps.
+// Each caller reads its own key while another key is written, whose history is either short or full.
 func BenchmarkViewBesideAWriter(b *testing.B) {
 	for _, revisions := range []int{1, 300} {
 		b.Run(fmt.Sprint(revisions, " revisions"), func(b *testing.B) {
@@ -149,7 +149,7 @@ func BenchmarkViewBesideAWriter(b *testing.B) {
 	}
 }
 
-// Everybody asks a function whose handler may wait, and does not.
+// All callers call an op that is not hot, and whose handler returns immediately.
 func BenchmarkServe(b *testing.B) {
 	node := natstest.Start(b)
 	bus := connect(b, node.URL(), 1)

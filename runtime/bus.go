@@ -42,12 +42,11 @@ type Options struct {
 	Disk func() health.Disk
 }
 
-// Bus is a process's connection to NATS, together with the buckets and streams that the process
-// uses and the functions (stateless services) that it serves. A Bus can be created before any
-// server is reachable. It reconnects by itself, and keeps checking whether each bucket and stream
-// exists and may be used.
+// Bus is a process's connection to NATS, together with the buckets and streams that the process uses
+// and the functions that it serves. A Bus can be created before any server is reachable. It
+// reconnects by itself, and keeps checking whether each bucket and stream exists and may be used.
 type Bus struct {
-	id       string // random id of this replica (process)
+	id       string // random id of this replica
 	account  *kv.Account
 	link     *link.Link
 	build    string
@@ -58,7 +57,7 @@ type Bus struct {
 	budget   subscriptionBudget // limits the extra subscriptions of all functions
 
 	servedMu     sync.Mutex          // guards served and refreshers
-	served       map[string]*Service // by function name; only functions that accept triggers (queued requests)
+	served       map[string]*Service // by function name; only functions that accept triggers
 	refreshers   []func()            // each makes one worker (see Work) recheck its JetStream consumer
 	scanAssigned atomic.Bool         // one function has been picked to also dead-letter the triggers that match no function
 	reportsOnce  sync.Once           // the first function served also starts serving the replica's health report
@@ -153,7 +152,7 @@ func (b *Bus) PutAfter(ctx context.Context, bucket, key string, value []byte, tt
 // connectionChanged is called on every connect and disconnect. It schedules a recheck of all
 // buckets, streams and consumers, and after a connect sends the deferred replies.
 func (b *Bus) connectionChanged(connected bool) {
-	b.account.Poll() // Look starts a poll and does not wait for it
+	b.account.Poll()
 	b.servedMu.Lock()
 	for _, s := range b.served {
 		for _, q := range s.queues {

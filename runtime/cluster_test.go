@@ -24,9 +24,9 @@ func TestStoreOnCluster(t *testing.T) {
 	}
 }
 
-func TestStoreNoRoomOnCluster(t *testing.T) {
+func TestStoreBucketFullOnCluster(t *testing.T) {
 	t.Parallel()
-	noRoom(t, newRawBucket(t, natstest.StartCluster(t, 3).Node(0).URL(), 3))
+	bucketFull(t, newRawBucket(t, natstest.StartCluster(t, 3).Node(0).URL(), 3))
 }
 
 // stopAllBut leaves one member of a cluster of three without a majority.
@@ -39,7 +39,7 @@ func stopAllBut(c *natstest.Cluster, survivor *natstest.Node) {
 }
 
 // The bucket's leader survives but loses its majority, which takes it some seconds to notice.
-func TestStoreQuorumGoes(t *testing.T) {
+func TestStoreQuorumLoss(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	bucketOf(t, connect(t, c.Node(0).URL(), 3), testBucket)
@@ -52,7 +52,7 @@ func TestStoreQuorumGoes(t *testing.T) {
 		return l.store.Update(within(t), "known", request("known", "while-away", "body"), add("a"))
 	}
 	for range 3 {
-		natstest.Eventually(t, limit, "the update is refused as unavailable, or its outcome is unknown", func() bool {
+		natstest.Eventually(t, limit, "the update is rejected as unavailable, or its outcome is unknown", func() bool {
 			_, err := try()
 			if err == nil || !wire.AsError(err).Code.Retryable() {
 				t.Fatalf("an update without a majority: got %v, want a retryable error", err)
@@ -72,13 +72,13 @@ func TestStoreQuorumGoes(t *testing.T) {
 		return err == nil
 	})
 	wantChanged(t, r, tally{"a": 2})
-	wantSame(t, "the retry of what was done before", store.Result[tally]{Revision: history(t, l.log, "known")[0].Revision, Changed: true, Doc: tally{"a": 1}},
+	wantSame(t, "the retry of an earlier request", store.Result[tally]{Revision: history(t, l.log, "known")[0].Revision, Changed: true, Doc: tally{"a": 1}},
 		update(t, l.store, "known", request("known", "before", "body"), add("a")))
 }
 
 // An isolated leader keeps answering for up to 20 s, but the others can elect a new one after 4 s.
 // A read that starts later than that must not succeed.
-func TestStoreDoesNotBelieveALeaderThatIsCutOff(t *testing.T) {
+func TestStoreRejectsReadsFromAnIsolatedLeader(t *testing.T) {
 	t.Parallel()
 	const earliestElection = 4 * time.Second
 	c := natstest.StartCluster(t, 3)
@@ -89,10 +89,10 @@ func TestStoreDoesNotBelieveALeaderThatIsCutOff(t *testing.T) {
 	update(t, s, "key", store.Origin{}, add("a"))
 	stopAllBut(c, leader)
 	cut := time.Now()
-	refused := false
-	natstest.Eventually(t, limit, "views are refused as unavailable", func() bool {
+	rejected := false
+	natstest.Eventually(t, limit, "views are rejected as unavailable", func() bool {
 		age := time.Since(cut)
-		mustFail := refused || age >= earliestElection
+		mustFail := rejected || age >= earliestElection
 		r, err := s.View(within(t), "key")
 		if err == nil && mustFail {
 			t.Fatalf("%v after the cut, a view returned %+v", age, r)
@@ -100,8 +100,8 @@ func TestStoreDoesNotBelieveALeaderThatIsCutOff(t *testing.T) {
 		if keys, err := log.Keys(within(t)); err == nil && mustFail {
 			t.Fatalf("%v after the cut, Keys returned %v", age, keys)
 		}
-		refused = refused || err != nil && wire.AsError(err).Code == wire.Unavailable
-		return refused && age > earliestElection+2*time.Second
+		rejected = rejected || err != nil && wire.AsError(err).Code == wire.Unavailable
+		return rejected && age > earliestElection+2*time.Second
 	})
 }
 
@@ -132,7 +132,7 @@ func TestMirrorOnAClusterWithoutItsLeader(t *testing.T) {
 		c.StepDown(wire.BucketStream(testBucket.Name))
 	}
 	c.StreamLeader(wire.BucketStream(testBucket.Name)).Stop()
-	natstest.Eventually(t, limit, "the new leader takes a value", func() bool {
+	natstest.Eventually(t, limit, "the new leader accepts a write", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		_, err := m.kv.PutString(ctx, "key", "new")
@@ -142,8 +142,9 @@ func TestMirrorOnAClusterWithoutItsLeader(t *testing.T) {
 	m.awaitFresh(t, limit)
 }
 
-// A server that is alone keeps sending heartbeats of what it last knew. It is no sign that nothing has changed.
-func TestMirrorOnAServerThatIsAlone(t *testing.T) {
+// An isolated server keeps sending heartbeats with its last known state. They do not prove that the
+// mirror is current.
+func TestMirrorOnAnIsolatedServer(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	l := newProxiedBus(t, c.Node(0).URL(), 3)
@@ -152,16 +153,16 @@ func TestMirrorOnAServerThatIsAlone(t *testing.T) {
 	m.awaitValue(t, limit, "key", "old")
 	c.Node(1).Stop()
 	c.Node(2).Stop()
-	m.awaitStale(t, limit) // a leader that is left alone takes its time to notice
+	m.awaitStale(t, limit) // an isolated leader needs some time to notice
 	if got := text(m.Mirror, "key"); got != "old" {
-		t.Errorf("alone, it sees %q", got)
+		t.Errorf("on the isolated server, the mirror has %q", got)
 	}
 	c.Node(1).Up()
 	c.Node(2).Up()
 	m.awaitFresh(t, 2*limit)
 }
 
-func TestStoreGoesOnAfterRestartsOfMembers(t *testing.T) {
+func TestStoreAppliesOnceAcrossMemberRestarts(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	a := bucketOf(t, connect(t, c.Node(0).URL(), 3), testBucket)

@@ -8,11 +8,12 @@ import (
 	"muster/runtime/store"
 )
 
-// A conflict names the revision that was in the way: of the record, or of a memo before it. So a store knows without a read whether a
-// request with an id may have been carried out before.
-func TestBucket_AConflictNamesWhatWasInTheWay(t *testing.T) {
+// A conflict reports the revision that caused it, of either the record or an idempotency record
+// earlier in the batch. The store thus knows without a read whether a request with an id may have
+// been applied already.
+func TestBucket_ConflictReportsTheConflictingRevision(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		k := bucketOf(t, connect(t, natstest.StartOne(t).URL(), 1), testBucket) // several may say only that another write is under way
+		k := bucketOf(t, connect(t, natstest.StartOne(t).URL(), 1), testBucket) // a cluster may report only that another write is in flight
 		write := func(entries ...store.Entry) (uint64, uint64) {
 			t.Helper()
 			rev, err := k.Write(within(t), entries)
@@ -26,15 +27,15 @@ func TestBucket_AConflictNamesWhatWasInTheWay(t *testing.T) {
 			return rev, 0
 		}
 		record, _ := write(store.Entry{Key: "k", Value: []byte("{}")})
-		memo, _ := write(store.Entry{Key: "_memo.x", Value: []byte("{}")})
+		idempotency, _ := write(store.Entry{Key: "_req.x", Value: []byte("{}")})
 		for what, c := range map[string]struct {
 			entries []store.Entry
 			found   uint64
 		}{
 			"a record":            {[]store.Entry{{Key: "k", Value: []byte("{}")}}, record},
-			"a record in a batch": {[]store.Entry{{Key: "_memo.y", Value: []byte("{}")}, {Key: "k", Value: []byte("{}")}}, record},
-			"a memo": {
-				[]store.Entry{{Key: "_memo.x", Value: []byte("{}")}, {Key: "k", Value: []byte("{}"), Follows: record}}, memo,
+			"a record in a batch": {[]store.Entry{{Key: "_req.y", Value: []byte("{}")}, {Key: "k", Value: []byte("{}")}}, record},
+			"an idempotency record": {
+				[]store.Entry{{Key: "_req.x", Value: []byte("{}")}, {Key: "k", Value: []byte("{}"), Follows: record}}, idempotency,
 			},
 		} {
 			if rev, found := write(c.entries...); found != c.found {

@@ -40,7 +40,7 @@ type requestContext struct {
 	afterFunc  atomic.Pointer[func()] // called when the context ends
 	owner      interface {
 		timeOut()    // replies with a timeout error
-		owned() bool // false if a queued request may have been redelivered to another process
+		owned() bool // false if a trigger may have been redelivered to another replica
 	}
 	prev, next *requestContext
 }

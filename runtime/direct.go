@@ -17,9 +17,9 @@ import (
 	"muster/wire"
 )
 
-// This file sends requests to a process that is no micro service and is not trusted, such as a hive.
-// The requester chooses a reply subject that only this process may publish to, so that the process
-// cannot answer other requests.
+// This file sends requests to a process that is not a micro service and is not trusted, such as a
+// hive. The requester chooses a reply subject that only this process may publish to, so that the
+// process cannot answer other requests.
 
 // AskAt is like [Bus.Ask], but receives the reply on replySubject, which must be unique.
 func (b *Bus) AskAt(ctx context.Context, subject, replySubject string, body, reply any) error {
@@ -45,9 +45,9 @@ func (b *Bus) AskAt(ctx context.Context, subject, replySubject string, body, rep
 // permissionRecheck is how often Answer checks whether a missing permission has been granted.
 const permissionRecheck = time.Minute
 
-// Only one large reply is on its way at a time, so that the process's pings wait for no more than that.
-// If it is slow, the requests that have queued meanwhile are refused. Most are copies of the one that
-// was answered.
+// Only one large reply is in flight at a time, so that the process's pings wait behind at most one.
+// If that reply is slow, the requests that have queued meanwhile are rejected. Most are copies of
+// the one that was answered.
 const (
 	largeReply = 8 << 10
 	slowReply  = 500 * time.Millisecond

@@ -1,14 +1,13 @@
-// Package runtime runs Muster's functions on NATS. A [Function] is a stateless service, described
-// by a value that declares its ops (operations), their request and reply types, and the key-value
-// buckets it uses. [Bus.Serve] turns a Function into a NATS micro service and adds admission
-// control, strict decoding, deadlines, error replies, schemas and metrics. Functions thus contain
-// no code for serving NATS requests, and reach each other only through NATS.
+// Package runtime runs Muster's functions on NATS. A [Function] is a value that declares a
+// function's ops, their request and reply types, and the key-value buckets it uses. [Bus.Serve]
+// turns a Function into a NATS micro service and adds admission control, strict decoding, deadlines,
+// error replies, schemas and metrics. Functions thus contain no code for serving NATS requests, and
+// reach each other only through NATS.
 //
 // Start with [Connect], which returns the process's [Bus] (its NATS connection), and then
-// [Bus.Serve], which returns a running [Service]. A [Bucket] is this process's handle on a
-// key-value bucket. A missing bucket is created, but an existing bucket is never reconfigured.
-// [Store] keeps typed documents in a bucket. Programs on managed machines use [Bus.Follow] to watch
-// a single key.
+// [Bus.Serve], which returns a running [Service]. A [Bucket] is this process's handle on a key-value
+// bucket. A missing bucket is created, but an existing bucket is never reconfigured. [Store] keeps
+// typed documents in a bucket. Hives and sleds use [Bus.Follow] to watch a single key.
 //
 // The package guarantees the following:
 //   - While the process is connected to NATS, every request that it receives with a reply subject

@@ -11,10 +11,9 @@ import (
 	"muster/wire"
 )
 
-// An exchange is one invocation of the handler of an op (a service's operation), from the incoming
-// message to its single outcome. The message is either a request with a waiting caller or a trigger
-// (an asynchronous request from a work queue). The two differ only in their responder, which
-// delivers the outcome.
+// An exchange is one invocation of an op's handler, from the incoming message to its single outcome.
+// The message is either a request with a waiting caller or a trigger. The two differ only in their
+// responder, which delivers the outcome.
 type exchange struct {
 	service   *Service
 	path      string // the part of the subject that names the function
@@ -90,10 +89,10 @@ func (x *exchange) handle() error {
 	return nil
 }
 
-// errTooOld rejects a request whose caller has probably timed out. After this replica (process) or
-// its NATS server has stalled, the age of queued requests is unknown and is overestimated. A
-// request whose caller is still waiting may therefore be rejected too, so the error states that
-// nothing was changed, which makes a retry safe.
+// errTooOld rejects a request whose caller has probably timed out. After this replica or its NATS
+// server has stalled, the age of queued requests is unknown and is overestimated. A request whose
+// caller is still waiting may therefore be rejected too, so the error states that nothing was
+// changed, which makes a retry safe.
 func errTooOld() *wire.Error {
 	return wire.Errorf(wire.DeadlineExceeded, "this replica or its NATS server stalled, and the request may have expired while it was queued; this attempt changed nothing").
 		With("outcome", wire.NotApplied)

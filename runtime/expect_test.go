@@ -158,14 +158,14 @@ func wantChain(t testing.TB, revs []store.Revision) (changes int) {
 	for i, r := range revs {
 		if i > 0 {
 			if want, got := strconv.FormatUint(revs[i-1].Revision, 10), header(r, wire.HeaderCEPrevious); got != want {
-				t.Errorf("revision %d says it follows %q, and stands behind %s", r.Revision, got, want)
+				t.Errorf("revision %d names the predecessor %q, want %s", r.Revision, got, want)
 			}
 		}
 		n := 1
 		if v := header(r, wire.HeaderCEChanges); v != "" {
 			var err error
 			if n, err = strconv.Atoi(v); err != nil || n < 2 {
-				t.Errorf("revision %d says it carries %q changes", r.Revision, v)
+				t.Errorf("revision %d has the invalid change count %q", r.Revision, v)
 			}
 		}
 		changes += n

@@ -19,12 +19,11 @@ import (
 	"muster/wire"
 )
 
-// extraSubscriptions steers nearly all writes of a function (service) to one of its replicas, the
-// preferred writer, so that replicas rarely conflict in compare-and-set writes to a key. NATS
-// delivers each request to a random subscription of the queue group, so the preferred writer
-// subscribes to each mutating op (operation) hundreds of times. Replicas exchange heartbeats
-// (holder.Heartbeat), from which package holder elects the preferred writer and computes its number of
-// extra subscriptions. subscriptionBudget may lower that number.
+// extraSubscriptions steers nearly all writes of a function to the preferred writer, so that
+// replicas rarely conflict in compare-and-set writes to a key. NATS delivers each request to a
+// random subscription of the queue group, so the preferred writer subscribes to each mutating op
+// hundreds of times. Replicas exchange heartbeats, from which package holder elects the preferred
+// writer and computes its number of extra subscriptions. subscriptionBudget may lower that number.
 //
 // All extra subscriptions feed one channel. One goroutine, dispatch, passes their messages to the
 // normal request path.
@@ -84,9 +83,7 @@ func newExtraSubscriptions(s *Service) *extraSubscriptions {
 // heartbeat subject, run tries again after deniedRetryDelay. It drains all extra subscriptions
 // before each such pause and before it returns.
 func (e *extraSubscriptions) run(ctx context.Context) {
-	l, subject := e.service.bus.link, wire.HeartbeatSubject(e.service.path) // the NATS connection, and the heartbeat subject
-	// Tries registers a callback for permission errors on the subject; the deferred call removes
-	// it.
+	l, subject := e.service.bus.link, wire.HeartbeatSubject(e.service.path)
 	defer l.ExpectDenied(subject, func() { syncx.Signal(e.denied) })()
 	warned := false
 	for ctx.Err() == nil {
@@ -131,7 +128,7 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 	}
 	receive := func(m *nats.Msg) {
 		var s holder.Heartbeat
-		// A message that a consumer was told to deliver here has another subject.
+		// Ignore messages that a JetStream consumer delivers here, which have another subject.
 		if m.Subject == subject && json.Unmarshal(m.Data, &s) == nil {
 			election = election.Receive(s, now())
 		}
@@ -162,7 +159,7 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 			continue
 		}
 		if current := l.Changes.Load(); current != connection { // reconnected
-			election, connection = election.Reconnected(now()), current // Linked forgets all other replicas
+			election, connection = election.Reconnected(now()), current // forgets all other replicas
 		}
 		if n := e.overloads.Load(); n != overloads {
 			election, overloads = election.Busy(now()), n // an overloaded preferred writer sheds its extra subscriptions
@@ -171,20 +168,20 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 		election, decision = election.Tick(now()) // runs the election
 		if decision.Say != nil {                  // a heartbeat is due
 			publish(*decision.Say)
-			if decision.Say.Holds != preferred { // Holds: this replica is the preferred writer
+			if decision.Say.Holds != preferred {
 				preferred = decision.Say.Holds
 				e.service.log.Info("preferred writer changed", "most_come_here", preferred)
 			}
 		}
-		desired := decision.Shares // number of extra subscriptions
+		desired := decision.Shares
 		if desired > 0 && len(e.ops) > 0 {
 			desired = min(desired, e.service.bus.budget.limit(func() { syncx.Signal(e.measured) }))
 		}
 		if !e.adjust(desired) {
 			decision.Wait = adjustInterval
 		}
-		// Helps is false while another replica takes nearly all writes. Pause fetching triggers
-		// then, because their writes would conflict with that replica's.
+		// While another replica takes nearly all writes, pause fetching triggers, because their writes
+		// would conflict with that replica's.
 		e.setPreferred(decision.Helps)
 		wait.Reset(pulse.Align(decision.Wait)) // aligned with other timers, to save wake-ups
 	}

@@ -116,7 +116,7 @@ func (f *followFixture) put(t *testing.T, key, value string) uint64 {
 	return revision
 }
 
-func TestFollowSeesThePresentFirst(t *testing.T) {
+func TestFollowStartsWithTheCurrentRevision(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		b := newFollowFixture(t)
 		b.put(t, "key", "1")
@@ -124,7 +124,7 @@ func TestFollowSeesThePresentFirst(t *testing.T) {
 		f := follow(t, b.bus, "key", nil)
 		r := f.awaitValue(t, limit, "2")
 		if all := f.all(); len(all) != 1 || r.Revision != revision || r.Key != "key" || r.Time.IsZero() {
-			t.Errorf("saw %+v, want revision %d alone", all, revision)
+			t.Errorf("saw %+v, want only revision %d", all, revision)
 		}
 	})
 }
@@ -160,7 +160,7 @@ func TestFollowSeesAbsenceAndChanges(t *testing.T) {
 	})
 }
 
-// A restart is seen by no watcher for about 20 s. The follower is, in 5 s.
+// A NATS watch delivers nothing for about 20 s after a server restart. Follow resumes within 5 s.
 func TestFollowAfterAServerRestart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		b := newFollowFixture(t)
@@ -175,8 +175,8 @@ func TestFollowAfterAServerRestart(t *testing.T) {
 	})
 }
 
-// A bucket that was deleted and made anew is followed again within 30 s.
-func TestFollowABucketMadeAnew(t *testing.T) {
+// Follow resumes within 30 s after the bucket is deleted and recreated.
+func TestFollowARecreatedBucket(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		b := newFollowFixture(t)
 		b.put(t, "key", "1")
@@ -206,8 +206,9 @@ func (f *followFixture) recreate(t *testing.T) {
 	f.kv = makeBucket(t, js, s.CachedInfo().Config)
 }
 
-// The bucket is made anew while the follower is away, and its revision is the one last seen, of another bucket.
-func TestFollowABucketMadeAnewBehindItsBack(t *testing.T) {
+// The bucket is recreated while the follower is disconnected, and the new value has the same
+// revision number as the old one.
+func TestFollowABucketRecreatedWhileDisconnected(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		b := newFollowFixture(t)
 		proxy := natstest.StartProxy(t, b.node.URL())
@@ -227,15 +228,16 @@ func TestFollowABucketMadeAnewBehindItsBack(t *testing.T) {
 	})
 }
 
-// What is stored while the follower looks is new, whatever the clock of the server shows that its consumer runs on.
-func TestFollowKnowsWhatIsNew(t *testing.T) {
+// A revision that is stored during the watch is dated as recent, even if the clock of the consumer's
+// server is wrong.
+func TestFollowDatesNewRevisionsDespiteClockSkew(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		b := newFollowFixture(t)
 		proxy := natstest.StartProxy(t, b.node.URL())
 		wrongClock(proxy)
 		f := follow(t, connect(t, proxy.URL(), 1), "key", nil)
 		n := 0
-		natstest.Eventually(t, limit, "it is known to be new", func() bool {
+		natstest.Eventually(t, limit, "the revision is dated as recent", func() bool {
 			n++
 			b.put(t, "key", fmt.Sprint(n))
 			f.awaitValue(t, limit, fmt.Sprint(n))
@@ -245,18 +247,18 @@ func TestFollowKnowsWhatIsNew(t *testing.T) {
 	})
 }
 
-// While it cannot see the follower says so, once.
-func TestFollowSaysThatItIsBlind(t *testing.T) {
+// Follow reports exactly once that it cannot read the key.
+func TestFollowReportsADisconnectOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Reserve(t)
 		bus := connect(t, node.URL(), 1)
 		f := follow(t, bus, "key", nil)
-		natstest.Eventually(t, limit, "the follower says that it is blind", f.wasDisconnected)
+		natstest.Eventually(t, limit, "the follower reports the disconnect", f.wasDisconnected)
 		node.Up()
 		bucketOf(t, bus, testBucket)
 		f.awaitValue(t, limit, "")
 		if all := f.all(); len(all) != 2 {
-			t.Errorf("saw %+v, want blindness and then absence", all)
+			t.Errorf("saw %+v, want an error and then an absent key", all)
 		}
 	})
 }
@@ -276,7 +278,7 @@ func TestFollowASlowReader(t *testing.T) {
 			// Let the server deliver it. A consumer that lags by more than the history skips revisions.
 			time.Sleep(time.Microsecond)
 		}
-		natstest.Eventually(t, limit, "all of it has arrived", func() bool { return b.bus.Conn().Stats().InMsgs >= 500 })
+		natstest.Eventually(t, limit, "all revisions have arrived", func() bool { return b.bus.Conn().Stats().InMsgs >= 500 })
 		if err := b.bus.Conn().FlushTimeout(limit); err != nil {
 			t.Fatal(err)
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// A gauge shows every value of its label, and nothing at all while it cannot be counted.
+// A gauge exports a series for each declared label value, and no series while Count fails.
 func TestGauge(t *testing.T) {
 	var failure error
 	reg := prometheus.NewRegistry()
@@ -36,8 +36,8 @@ func TestGauge(t *testing.T) {
 	if got := shown(); len(got) != 2 || got["a"] != 3 || got["b"] != 0 {
 		t.Errorf("got %v", got)
 	}
-	failure = errors.New("no link")
+	failure = errors.New("not connected")
 	if got := shown(); len(got) != 0 {
-		t.Errorf("got %v while it cannot be counted", got)
+		t.Errorf("got %v while Count fails", got)
 	}
 }

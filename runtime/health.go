@@ -16,9 +16,8 @@ import (
 	"muster/wire"
 )
 
-// Checks runs the readiness checks behind /readyz for the functions (stateless services) in fns,
-// which this process serves on its NATS connection b. The process is ready if every check is OK. A
-// bucket or stream that several functions share is listed once.
+// Checks runs the readiness checks behind /readyz for fns, which this process serves on b. The process
+// is ready if every check is OK. A bucket or stream that several functions share is listed once.
 func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 	checks := []Check{{Name: "nats", OK: b.link.NC.IsConnected()}}
 	if !checks[0].OK {
@@ -38,9 +37,8 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 		}
 	}
 	for _, fn := range fns {
-		// Added marks a function or bucket that Muster's first release did not have. A NATS user
-		// that was generated for that release may be denied access to the bucket (Barred). The
-		// bucket's check then passes anyway.
+		// A NATS user that was generated for Muster's first release may be denied access to the buckets
+		// that were added later. Such a bucket's check passes anyway.
 		optionalAndDenied := func(use Use) bool { return (fn.Added || use.Added) && b.Bucket(use.Bucket).Forbidden() }
 		for _, use := range fn.Buckets {
 			c := b.Bucket(use.Bucket).Check()
@@ -60,15 +58,14 @@ func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
 				add(b.Stream(use.Bucket.EventStream()).Followed(use.Bucket))
 			}
 		}
-		if fn.Triggerable() { // fn also consumes requests that are queued in a stream
+		if fn.Triggerable() {
 			checks = append(checks, b.checkTriggers(fn.Name)...)
 			checks = append(checks, b.checkOlder(fn.Name)...) // always OK; names older releases that share the queue
 		}
 		if fn.Ready != nil {
 			checks = append(checks, fn.Ready()...)
 		}
-		// Only control-plane functions run this check. A function that runs on a rack's servers has
-		// no permission to list streams.
+		// Only replicas run this check. A sled has no permission to list streams.
 		if fn.ChecksCapture() {
 			checks = append(checks, b.checkCapture(ctx, fn))
 		}

@@ -18,8 +18,8 @@ import (
 	"muster/wire"
 )
 
-// This file exports the health of this replica (process) and of the NATS servers that it uses, both
-// as a report for `muster status` and as Prometheus metrics.
+// This file exports the health of this replica and of the NATS servers that it uses, both as a
+// report for `muster status` and as Prometheus metrics.
 
 const (
 	reportTimeout  = 1200 * time.Millisecond // below the 2 s that `muster status` waits
@@ -29,9 +29,8 @@ const (
 // serveReports replies to requests for this replica's [health.Report] until the connection closes.
 func (b *Bus) serveReports() error {
 	subject := wire.ReplicaHealth(b.id)
-	// A NATS user created for an older release may be denied this subscription. /readyz already
-	// lists the missing permission, so Tries marks the denial as expected, which keeps it out of
-	// the log.
+	// A NATS user created for an older release may be denied this subscription. /readyz already lists
+	// the missing permission, so keep the denial out of the log.
 	b.link.ExpectDenied(subject, func() {})
 	var reply []byte
 	var builtAt time.Time
@@ -60,7 +59,6 @@ func (b *Bus) serveReports() error {
 // buildReport collects the state of the streams, the storage quotas and the failing readiness
 // checks.
 func (b *Bus) buildReport() (r health.Report) {
-	// The context Closing ends when the Bus is closed.
 	ctx, cancel := context.WithTimeout(b.link.Closing, reportTimeout)
 	defer cancel()
 	r.Host, _ = os.Hostname() // on error, the replica is shown by its id
@@ -83,8 +81,8 @@ func (b *Bus) buildReport() (r health.Report) {
 	return r
 }
 
-// functions returns the functions (services) that this replica serves and that accept triggers
-// (queued requests), sorted by name. b.served holds no others.
+// functions returns the functions that this replica serves and that accept triggers, sorted by name.
+// b.served holds no others.
 func (b *Bus) functions() (fns []Function) {
 	b.servedMu.Lock()
 	defer b.servedMu.Unlock()

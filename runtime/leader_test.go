@@ -11,7 +11,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-var electionBucket = runtime.BucketSpec{Name: "muster_test_chairs", Leases: true, Description: "the chair's tests"}
+var electionBucket = runtime.BucketSpec{Name: "muster_test_election", Leases: true, Description: "the election's tests"}
 
 // leaderHistory records which candidate was the leader at which times.
 type leaderHistory struct {
@@ -32,7 +32,7 @@ func (c *leaderHistory) campaign(t *testing.T, name string, log *runtime.Bucket)
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		runtime.Election{Log: log, Key: "chair", Name: name, Say: slog.New(slog.DiscardHandler)}.Hold(ctx, func(ctx context.Context, held func() bool) {
+		runtime.Election{Log: log, Key: "leader", Name: name, Say: slog.New(slog.DiscardHandler)}.Hold(ctx, func(ctx context.Context, held func() bool) {
 			if c.once {
 				defer cancel()
 			}
@@ -77,7 +77,7 @@ func (c *leaderHistory) span(name string, since time.Time) (first, last time.Tim
 // awaitLeader waits until name is the leader and returns the first time at which it was.
 func (c *leaderHistory) awaitLeader(t *testing.T, name string, since time.Time, within time.Duration) time.Time {
 	t.Helper()
-	natstest.Eventually(t, within, name+" holds the chair", func() bool {
+	natstest.Eventually(t, within, name+" is the leader", func() bool {
 		first, _ := c.span(name, since)
 		return !first.IsZero()
 	})
@@ -91,7 +91,7 @@ func (c *leaderHistory) wantSuccession(t *testing.T, before, after string, pause
 	_, last := c.span(before, time.Time{})
 	first, _ := c.span(after, time.Time{})
 	if gap := first.Sub(last); gap < pause {
-		t.Errorf("%s held it until %v before %s did, want %v", before, gap, after, pause)
+		t.Errorf("%s stopped leading %v before %s started, want at least %v", before, gap, after, pause)
 	}
 }
 
@@ -103,19 +103,19 @@ func twoProxiedBuses(t *testing.T, url string, copies int) (a, b *proxiedBus, lo
 	return a, b, bucketOf(t, a.bus, electionBucket), bucketOf(t, b.bus, electionBucket)
 }
 
-func TestChairIsHandedOverAtOnce(t *testing.T) {
+func TestElection_HandsOverImmediately(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		_, _, logA, logB := twoProxiedBuses(t, natstest.Start(t).URL(), 1)
 		c, began := newLeaderHistory(), time.Now()
 		a := c.campaign(t, "a", logA)
 		c.awaitLeader(t, "a", began, limit)
 		c.campaign(t, "b", logB)
-		natstest.Eventually(t, limit, "the chair was renewed", func() bool {
+		natstest.Eventually(t, limit, "the leader has renewed its key", func() bool {
 			_, last := c.span("a", began)
 			return last.Sub(began) > 5*time.Second
 		})
 		if first, _ := c.span("b", began); !first.IsZero() {
-			t.Error("two hold the chair")
+			t.Error("there are two leaders")
 		}
 		left := time.Now()
 		a.leave()
@@ -127,66 +127,67 @@ func TestChairIsHandedOverAtOnce(t *testing.T) {
 	})
 }
 
-// The holder hears nothing more, and is not heard: it stops before another begins.
-func TestChairOfOneThatIsCutOff(t *testing.T) {
+// A leader that is cut off steps down before its successor starts.
+func TestElection_IsolatedLeaderStepsDownFirst(t *testing.T) {
 	for name, fault := range map[string]func(*natstest.Proxy, bool){
-		"hangs": (*natstest.Proxy).Blackhole,
-		"deaf":  (*natstest.Proxy).DropToClient,
+		"blackhole":       (*natstest.Proxy).Blackhole,
+		"replies dropped": (*natstest.Proxy).DropToClient,
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				lineA, _, logA, logB := twoProxiedBuses(t, natstest.Start(t).URL(), 1)
+				busA, _, logA, logB := twoProxiedBuses(t, natstest.Start(t).URL(), 1)
 				c, began := newLeaderHistory(), time.Now()
 				c.campaign(t, "a", logA)
 				c.awaitLeader(t, "a", began, limit)
 				c.campaign(t, "b", logB)
 				cut := time.Now()
-				fault(lineA.proxy, true)
+				fault(busA.proxy, true)
 				took := c.awaitLeader(t, "b", began, limit).Sub(cut)
 				t.Logf("taken over after %v", took)
-				if name == "hangs" && took > 9*time.Second { // one that is deaf may go on renewing for a while
+				if name == "blackhole" && took > 9*time.Second { // if only replies are dropped, renewals may continue for a while
 					t.Errorf("taken over after %v", took)
 				}
 				c.wantSuccession(t, "a", "b", time.Second)
-				fault(lineA.proxy, false)
+				fault(busA.proxy, false)
 				mark := time.Now()
-				natstest.Eventually(t, limit, "b goes on", func() bool { _, last := c.span("b", mark); return last.Sub(mark) > 2*time.Second })
+				natstest.Eventually(t, limit, "b remains the leader", func() bool { _, last := c.span("b", mark); return last.Sub(mark) > 2*time.Second })
 				if first, _ := c.span("a", mark); !first.IsZero() {
-					t.Error("the old holder goes on")
+					t.Error("the old leader has resumed")
 				}
 			})
 		})
 	}
 }
 
-// The holder does not hear that its renewals are stored, and gives the chair up. Once it hears again nobody waits for it.
-func TestChairThatWasRenewedUnheard(t *testing.T) {
+// A leader whose renewals are stored but not acknowledged steps down. Once replies arrive again, it
+// takes over without waiting for its own key to expire.
+func TestElection_LeaderResumesAfterLostAcks(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		c, began := newLeaderHistory(), time.Now()
 		c.campaign(t, "a", bucketOf(t, l.bus, electionBucket))
 		c.awaitLeader(t, "a", began, limit)
 		l.proxy.DropToClient(true)
-		natstest.Eventually(t, limit, "it is given up", func() bool {
+		natstest.Eventually(t, limit, "the leader steps down", func() bool {
 			_, last := c.span("a", began)
 			return time.Since(last) > 200*time.Millisecond
 		})
 		l.proxy.DropToClient(false)
-		heard := time.Now()
-		if took := c.awaitLeader(t, "a", heard, limit).Sub(heard); took > 3*time.Second {
-			t.Errorf("taken again after %v", took)
+		healed := time.Now()
+		if took := c.awaitLeader(t, "a", healed, limit).Sub(healed); took > 3*time.Second {
+			t.Errorf("leadership resumed after %v", took)
 		}
 	})
 }
 
-// An operator removes the key, or the bucket: whoever takes the chair then waits until the old holder has noticed.
-func TestChairIsTakenAway(t *testing.T) {
+// After an operator removes the key or its bucket, the successor waits until the old leader has noticed.
+func TestElection_RemovedKeyCausesNoOverlap(t *testing.T) {
 	for name, remove := range map[string]func(t *testing.T, l *proxiedBus){
 		"deleted": func(t *testing.T, l *proxiedBus) {
-			must(t, keyValue(t, l.operator, electionBucket.Name).Delete(within(t), "chair"))
+			must(t, keyValue(t, l.operator, electionBucket.Name).Delete(within(t), "leader"))
 		},
 		"purged": func(t *testing.T, l *proxiedBus) {
-			must(t, keyValue(t, l.operator, electionBucket.Name).Purge(within(t), "chair"))
+			must(t, keyValue(t, l.operator, electionBucket.Name).Purge(within(t), "leader"))
 		},
 		"with its bucket": func(t *testing.T, l *proxiedBus) {
 			must(t, jetStream(t, l.operator).DeleteStream(within(t), "KV_"+electionBucket.Name))
@@ -194,12 +195,12 @@ func TestChairIsTakenAway(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
-				lineA, _, logA, logB := twoProxiedBuses(t, natstest.Start(t).URL(), 1)
+				busA, _, logA, logB := twoProxiedBuses(t, natstest.Start(t).URL(), 1)
 				c, began := newLeaderHistory(), time.Now()
-				c.once = true // else a may be the first to find the chair empty
+				c.once = true // otherwise a may be the first to find the key absent
 				c.campaign(t, "a", logA)
 				c.awaitLeader(t, "a", began, limit)
-				remove(t, lineA)
+				remove(t, busA)
 				removed := time.Now()
 				c.campaign(t, "b", logB)
 				if took := c.awaitLeader(t, "b", removed, limit).Sub(removed); took > 9*time.Second {
@@ -218,8 +219,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// A restart of the server, and of the leader of three, is no reason to give the chair to another.
-func TestChairOutlivesARestart(t *testing.T) {
+// After a server restart there is a leader again. If the leader changes, the two do not overlap.
+func TestElection_SurvivesAServerRestart(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		n := natstest.Start(t)
 		_, _, logA, logB := twoProxiedBuses(t, n.URL(), 1)
@@ -229,7 +230,7 @@ func TestChairOutlivesARestart(t *testing.T) {
 		c.campaign(t, "b", logB)
 		n.Restart()
 		mark := time.Now()
-		natstest.Eventually(t, limit, "somebody works again", func() bool {
+		natstest.Eventually(t, limit, "there is a leader again", func() bool {
 			_, a := c.span("a", mark)
 			_, b := c.span("b", mark)
 			return a.Sub(mark) > 3*time.Second || b.Sub(mark) > 3*time.Second

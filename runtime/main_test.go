@@ -7,7 +7,7 @@ import (
 	"muster/runtime/natstest"
 )
 
-// Every goroutine that a test started is gone at the end, the servers' included.
+// The run fails if a goroutine of a test or its servers is still running at the end.
 func TestMain(m *testing.M) {
 	os.Exit(natstest.Main(m))
 }

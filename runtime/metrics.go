@@ -14,8 +14,8 @@ import (
 )
 
 // latencyBuckets are the upper bounds, in seconds, of the classic latency histogram. There is one
-// histogram for each function (service), because one for each op (operation) would dominate the
-// size of a scrape. A scraper that supports native histograms gets finer buckets.
+// histogram for each function, because one for each op would dominate the size of a scrape. A
+// scraper that supports native histograms gets finer buckets.
 var latencyBuckets = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5}
 
 // opMetrics holds the request counters of one op. They feed both Prometheus and the STATS endpoint
@@ -112,8 +112,7 @@ func newMetrics(reg prometheus.Registerer, fn Function) map[string]*opMetrics {
 	return ops
 }
 
-// newTriggerCounts registers the counters for a function's triggers (queued asynchronous requests).
-// A dead trigger failed permanently and was moved to the dead-letter stream.
+// newTriggerCounts registers the counters for a function's triggers.
 func newTriggerCounts(reg prometheus.Registerer, function string) *trigger.Counts {
 	c := &trigger.Counts{}
 	for outcome, n := range map[string]*atomic.Uint64{"applied": &c.Applied, "retried": &c.Retried, "dead": &c.Dead} {

@@ -104,7 +104,7 @@ func text(m *runtime.Mirror[string], key string) string {
 
 func (m *mirror) awaitValue(t *testing.T, limit time.Duration, key, value string) {
 	t.Helper()
-	natstest.Eventually(t, limit, fmt.Sprintf("%s is seen to be %q", key, value), func() bool { return text(m.Mirror, key) == value })
+	natstest.Eventually(t, limit, fmt.Sprintf("the mirror has %s = %q", key, value), func() bool { return text(m.Mirror, key) == value })
 }
 
 // forbidValue fails the test if the mirror reports value for key while it claims to be up to date.
@@ -132,11 +132,11 @@ func (m *mirror) forbidValue(t *testing.T, key, value string) (stop func()) {
 	}
 }
 
-func TestMirrorSeesWhatIsThereAndWhatComes(t *testing.T) {
+func TestMirrorLoadsExistingKeysAndFollowsChanges(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		kv := keyValue(t, l.operator, testBucket.Name)
-		for key, value := range map[string]string{"before": "1", "broken": "bad", "_own": "not one of theirs", "twice": "1"} {
+		for key, value := range map[string]string{"before": "1", "broken": "bad", "_own": "an internal key", "twice": "1"} {
 			if _, err := kv.PutString(within(t), key, value); err != nil {
 				t.Fatal(err)
 			}
@@ -144,7 +144,7 @@ func TestMirrorSeesWhatIsThereAndWhatComes(t *testing.T) {
 		if err := kv.Delete(within(t), "twice"); err != nil {
 			t.Fatal(err)
 		}
-		if err := l.operator.Publish(wire.KeySubject(testBucket.Name, "caf\xe9"), []byte("a key that is no name")); err != nil {
+		if err := l.operator.Publish(wire.KeySubject(testBucket.Name, "caf\xe9"), []byte("a key that is not a valid name")); err != nil {
 			t.Fatal(err)
 		}
 		m, kept := newMirror(t, l, false), newMirror(t, l, true)
@@ -171,8 +171,8 @@ func TestMirrorSeesWhatIsThereAndWhatComes(t *testing.T) {
 	})
 }
 
-// What is gone is kept for as long as somebody needs it.
-func TestMirrorForgetsWhatNobodyKeeps(t *testing.T) {
+// A deleted key is retained only while the keep function returns true for its group.
+func TestMirrorDropsDeletedKeysThatAreNotKept(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		var unneeded atomic.Bool
@@ -190,14 +190,15 @@ func TestMirrorForgetsWhatNobodyKeeps(t *testing.T) {
 		unneeded.Store(true)
 		l.proxy.Cut()
 		m.awaitStale(t, soon)
-		l.proxy.Heal() // then it reads anew, as it does every now and then
+		l.proxy.Heal() // the reconnect causes a reload, as also happens periodically
 		m.awaitValue(t, limit, "not", "")
 		m.awaitValue(t, soon, "needed", "gone 1")
 	})
 }
 
-// What changes while the link is down is not missed, and what was seen before is never sure again until it was looked at.
-func TestMirrorKnowsThatItIsBlind(t *testing.T) {
+// The mirror misses no change that happens while it is disconnected, and stays stale until it has
+// verified its contents.
+func TestMirrorIsStaleWhileDisconnected(t *testing.T) {
 	for name, fault := range map[string]func(*natstest.Proxy, bool){
 		"cut": func(p *natstest.Proxy, on bool) {
 			if on {
@@ -206,8 +207,8 @@ func TestMirrorKnowsThatItIsBlind(t *testing.T) {
 				p.Heal()
 			}
 		},
-		"hangs": (*natstest.Proxy).Blackhole,
-		"deaf":  (*natstest.Proxy).DropToClient,
+		"blackhole":       (*natstest.Proxy).Blackhole,
+		"replies dropped": (*natstest.Proxy).DropToClient,
 	} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -220,14 +221,14 @@ func TestMirrorKnowsThatItIsBlind(t *testing.T) {
 				fault(l.proxy, true)
 				m.awaitStale(t, soon)
 				if since, _ := m.Stale(time.Now()); since.Before(began.Add(-soon)) || since.After(time.Now()) {
-					t.Errorf("unsure since %v before the fault", began.Sub(since))
+					t.Errorf("stale since %v before the fault", began.Sub(since))
 				}
 				m.put(t, "key", "new")
 				if err := m.kv.Delete(within(t), "other"); err != nil {
 					t.Fatal(err)
 				}
 				if text(m.Mirror, "key") != "old" || text(m.Mirror, "other") != "old" {
-					t.Error("what was seen is forgotten while nothing is seen")
+					t.Error("the mirror lost its last known values while disconnected")
 				}
 				stop := m.forbidValue(t, "key", "old")
 				alsoStop := m.forbidValue(t, "other", "old")
@@ -253,7 +254,7 @@ func TestMirrorAcrossARestart(t *testing.T) {
 		n.Restart()
 		m.awaitFresh(t, limit)
 		if again := m.Group("key")[0].Stored; again.After(first) {
-			t.Errorf("looking again made what is stored younger by %v", again.Sub(first))
+			t.Errorf("the reload advanced the revision's time by %v", again.Sub(first))
 		}
 		m.put(t, "key", "new")
 		m.awaitValue(t, soon, "key", "new")
@@ -267,8 +268,8 @@ func TestMirrorAcrossARestart(t *testing.T) {
 	})
 }
 
-// One that begins late knows how long ago what it finds was stored.
-func TestMirrorKnowsTheAgeOfWhatItFinds(t *testing.T) {
+// A mirror that starts late knows the age of the existing revisions.
+func TestMirrorKnowsTheAgeOfExistingKeys(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		first := newMirror(t, l, true)
@@ -277,21 +278,21 @@ func TestMirrorKnowsTheAgeOfWhatItFinds(t *testing.T) {
 		first.awaitValue(t, soon, key, "1")
 		stored := first.Group(key)[0].Stored
 		natstest.Eventually(t, soon, "a while has passed", func() bool { return time.Since(stored) > time.Second })
-		off := newMirror(t, l, true).Group(key)[0].Stored.Sub(stored).Abs()
+		skew := newMirror(t, l, true).Group(key)[0].Stored.Sub(stored).Abs()
 		if err := first.kv.Delete(within(t), key); err != nil {
 			t.Fatal(err)
 		}
 		first.awaitValue(t, soon, key, "gone 1")
 		if got := first.Group(key)[0].Stored; !got.Equal(stored) {
-			t.Errorf("going made it younger by %v", got.Sub(stored))
+			t.Errorf("the deletion advanced the value's time by %v", got.Sub(stored))
 		}
-		if inFakeTime() && off > time.Millisecond {
-			t.Errorf("one that came late counts from %v off", off)
+		if inFakeTime() && skew > time.Millisecond {
+			t.Errorf("the later mirror's time of the revision differs by %v", skew)
 		}
 	})
 }
 
-// A message that is lost between the server and here, while all else arrives.
+// One message from the server is lost, while all others arrive.
 func TestMirrorNoticesALostMessage(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
@@ -312,9 +313,9 @@ func TestMirrorNoticesALostMessage(t *testing.T) {
 	})
 }
 
-// In place of a deleted bucket there is another one, with less in it. That what is not in it is gone is said when that is
-// certain; until then nothing is.
-func TestMirrorOfABucketMadeAnew(t *testing.T) {
+// The bucket is recreated with fewer keys. The mirror drops the missing keys only once it has
+// verified the new bucket, and is stale until then.
+func TestMirrorOfARecreatedBucket(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		m := newMirror(t, l, false)
@@ -330,7 +331,7 @@ func TestMirrorOfABucketMadeAnew(t *testing.T) {
 		made := time.Now()
 		m.awaitValue(t, soon, "kept", "new")
 		if got := text(m.Mirror, "lost"); got != "old" {
-			t.Errorf("what was there is %q at once", got)
+			t.Errorf("before the new bucket is verified, the missing key is %q, want its old value", got)
 		}
 		stop()
 		m.awaitFresh(t, limit)
@@ -341,8 +342,9 @@ func TestMirrorOfABucketMadeAnew(t *testing.T) {
 	})
 }
 
-// The server that a consumer runs on need not be the one that dates what is stored. Its clock says nothing of that.
-func TestMirrorKnowsTheAgeWhateverAConsumersClockShows(t *testing.T) {
+// A consumer may run on a server other than the one that timestamps revisions, so its clock must not
+// affect their age.
+func TestMirrorAgeIgnoresTheConsumersClock(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		first := newMirror(t, l, false)
@@ -350,8 +352,8 @@ func TestMirrorKnowsTheAgeWhateverAConsumersClockShows(t *testing.T) {
 		first.awaitValue(t, soon, "key", "1")
 		stored := first.Group("key")[0].Stored
 		wrongClock(l.proxy)
-		if off := newMirror(t, l, false).Group("key")[0].Stored.Sub(stored).Abs(); off > soon {
-			t.Errorf("it counts from %v off", off)
+		if skew := newMirror(t, l, false).Group("key")[0].Stored.Sub(stored).Abs(); skew > soon {
+			t.Errorf("the revision's time differs by %v", skew)
 		}
 	})
 }

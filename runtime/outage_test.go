@@ -15,15 +15,15 @@ import (
 )
 
 // The acknowledgement of a publish is lost. The store finds out that the write succeeded.
-func TestStoreFindsALostAnswer(t *testing.T) {
+func TestStoreRecoversFromALostAck(t *testing.T) {
 	for name, from := range origins("key") {
 		t.Run(name, func(t *testing.T) {
-			natstest.FakeTime(t, func(t *testing.T) { findsALostAnswer(t, "key", from) })
+			natstest.FakeTime(t, func(t *testing.T) { recoversFromALostAck(t, "key", from) })
 		})
 	}
 }
 
-func findsALostAnswer(t *testing.T, key string, from store.Origin) {
+func recoversFromALostAck(t *testing.T, key string, from store.Origin) {
 	l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 	before := update(t, l.store, key, store.Origin{}, add("a"))
 	l.awaitPoll(t)
@@ -43,7 +43,7 @@ func findsALostAnswer(t *testing.T, key string, from store.Origin) {
 		t.Fatal(err)
 	}
 	if lost != 1 {
-		t.Fatal("no answer was lost")
+		t.Fatal("no acknowledgement was lost")
 	}
 	wantChanged(t, r, tally{"a": 2})
 	revs := history(t, l.log, key)
@@ -53,8 +53,9 @@ func findsALostAnswer(t *testing.T, key string, from store.Origin) {
 	wantChanged(t, update(t, l.store, key, store.Origin{}, add("a")), tally{"a": 3})
 }
 
-// Nothing comes back for longer than the store waits. It says so, and the retry finds the first outcome.
-func TestStoreSaysUnknownAndRetryFinds(t *testing.T) {
+// No reply arrives before the store times out. It reports an unknown outcome, and the retry returns
+// the first attempt's result.
+func TestStoreRetryResolvesAnUnknownOutcome(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		update(t, l.store, "key", store.Origin{}, add("a"))
@@ -67,7 +68,7 @@ func TestStoreSaysUnknownAndRetryFinds(t *testing.T) {
 		})
 		_, err := l.store.Update(t.Context(), "key", from, add("a"))
 		if e := wire.AsError(err); e.Details["outcome"] != wire.Unknown || !e.Code.Retryable() {
-			t.Errorf("got %v with details %v, want one that says the outcome is unknown", err, e.Details)
+			t.Errorf("got %v with details %v, want a retryable error with an unknown outcome", err, e.Details)
 		}
 		l.proxy.OnClientBytes(nil)
 		l.proxy.DropToClient(false)
@@ -106,7 +107,7 @@ func TestStoreStartsBeforeItsServer(t *testing.T) {
 	})
 }
 
-func TestStoreJetStreamGoes(t *testing.T) {
+func TestStoreJetStreamDisabled(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		l := newProxiedBus(t, node.URL(), 1)
@@ -135,7 +136,7 @@ func TestStoreNotPermitted(t *testing.T) {
 			began := time.Now()
 			_, err := s.Update(t.Context(), "key", from, add("a"))
 			wantError(t, err, wire.Unavailable, "reason", wire.PermissionDenied)
-			wantWithin(t, began, outageLimit, "the refusal")
+			wantWithin(t, began, outageLimit, "the error")
 		}
 		wantDoc(t, view(t, s, "key"), tally{"a": 1})
 	})
@@ -146,7 +147,7 @@ func TestStoreBucketDeleted(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		bucketDeleted(t, l, func() {
 			l.wantUnavailable(t, wire.BucketMissing, outageLimit)
-			l.wantUnavailable(t, wire.BucketMissing, 0) // the store knows by now
+			l.wantUnavailable(t, wire.BucketMissing, 0) // the store has already detected the missing bucket
 		})
 	})
 }
@@ -162,7 +163,7 @@ func bucketDeleted(t *testing.T, l *proxiedBus, whileMissing func()) {
 	makeBucket(t, js, config)
 	awaitUsable(t, l.log)
 	if r := view(t, l.store, "known"); r.Revision != 0 {
-		t.Errorf("the bucket made anew shows revision %d", r.Revision)
+		t.Errorf("the recreated bucket shows revision %d", r.Revision)
 	}
 	wantChanged(t, update(t, l.store, "known", store.Origin{}, add("b")), tally{"b": 1})
 }
@@ -196,8 +197,8 @@ func makeBucket(t *testing.T, js jetstream.JetStream, config jetstream.StreamCon
 	return kv
 }
 
-// A bucket is made anew, with revisions that begin again, after the process has seen that it was gone.
-func TestStoreBucketMadeAnew(t *testing.T) {
+// The bucket is recreated after the store has detected its deletion, so revision numbers repeat.
+func TestStoreBucketRecreated(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		js := jetStream(t, l.operator)
@@ -216,13 +217,14 @@ func TestStoreBucketMadeAnew(t *testing.T) {
 	})
 }
 
-// Who writes without a link is told so, and not only once it could have been found out what the events have read.
-func TestWrite_WithoutALinkIsRefusedAtOnce(t *testing.T) {
+// A write while disconnected fails immediately. It does not first wait for the position of the
+// events stream.
+func TestWrite_FailsImmediatelyWhileDisconnected(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		update(t, l.store, "k", store.Origin{}, add("a"))
 		l.proxy.Cut()
-		natstest.Eventually(t, limit, "the link is gone", func() bool { return !l.bus.Conn().IsConnected() })
+		natstest.Eventually(t, limit, "the connection is gone", func() bool { return !l.bus.Conn().IsConnected() })
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		_, err := l.log.Write(ctx, []store.Entry{{Key: "k", Value: []byte("{}")}})
@@ -230,8 +232,9 @@ func TestWrite_WithoutALinkIsRefusedAtOnce(t *testing.T) {
 	})
 }
 
-// A change that began on a record of the old bucket could be written over one of the same revision in the next.
-func TestWhatWasReadCountsNoMoreOnceTheBucketIsMissing(t *testing.T) {
+// Otherwise a change that is based on a record of the old bucket could overwrite a record with the
+// same revision number in the new one.
+func TestMissingBucketInvalidatesEarlierReads(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		update(t, l.store, "key", store.Origin{}, set("old", 1))

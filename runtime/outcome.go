@@ -11,7 +11,7 @@ import (
 // ops are returned as they are.
 //
 // A step can only tell that it wrote nothing itself, so its not_applied is checked like an error
-// without an outcome. Any other outcome stands.
+// without an outcome. Any other outcome is kept.
 func (x *exchange) requestOutcome(e *wire.Error) *wire.Error {
 	outcome := e.Details["outcome"]
 	if !x.service.fn.Acts(x.op) || outcome != nil && (outcome != wire.NotApplied || !x.op.Changes) {
@@ -23,7 +23,7 @@ func (x *exchange) requestOutcome(e *wire.Error) *wire.Error {
 	switch {
 	case x.ctx.written.Load():
 		caveat = "an earlier step of this request may have been stored"
-	// A refusal covers the earlier attempts with its id, because their outcome would have replaced it.
+	// A rejection covers the earlier attempts with its id, because their outcome would have replaced it.
 	case x.in.RequestID != "" && (e.Status() >= 500 || e.Retryable()):
 		caveat = "another attempt with this request id may have been applied, so repeat the request with the same id"
 	// A handler may have crashed at any point, and the effects of a sled's ops are not tracked.

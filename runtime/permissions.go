@@ -12,11 +12,10 @@ import (
 	"muster/wire"
 )
 
-// checkPermissions is the readiness check that compares the NATS permissions required by fns (the
-// services that this process serves) with the permissions that the server reports for this user. If
-// the server does not report them, the check passes, unless the request got no reply and a
-// subscription has been denied. If only permissions for features of newer releases are missing, the
-// check passes and lists them in its Detail.
+// checkPermissions is the readiness check that compares the NATS permissions required by fns with the
+// permissions that the server reports for this user. If the server does not report them, the check
+// passes, unless the request got no reply and a subscription has been denied. If only permissions for
+// features of newer releases are missing, the check passes and lists them in its Detail.
 func (b *Bus) checkPermissions(ctx context.Context, fns []Function) Check {
 	c := Check{Name: "permissions", OK: true}
 	ctx, cancel := context.WithTimeout(ctx, b.link.Timeout())
@@ -24,8 +23,7 @@ func (b *Bus) checkPermissions(ctx context.Context, fns []Function) Check {
 	reply, err := b.link.NC.RequestWithContext(ctx, wire.APIUserInfo, nil)
 	if err != nil {
 		c.Detail = "unknown: no reply to " + wire.APIUserInfo
-		// DeafTo returns the subject of the last denied subscription. If that was the reply inbox,
-		// it explains the missing reply.
+		// A denied subscription to the reply inbox would explain the missing reply.
 		if denied := b.link.DeniedSubscription(); denied != "" {
 			c.OK, c.Detail = false, wire.PermissionDenied+": this user may not subscribe to "+denied
 		}

@@ -18,13 +18,12 @@ import (
 	"muster/wire"
 )
 
-// A responder delivers the outcome of an exchange, which is one invocation of a handler. There are
-// two implementations: requestResponder replies to a waiting caller, and triggerResponder
-// acknowledges a trigger (an asynchronous request read from a JetStream work queue).
+// A responder delivers the outcome of an exchange. requestResponder replies to a waiting caller, and
+// triggerResponder acknowledges a trigger.
 type responder interface {
 	succeed(x *exchange, reply any)
 	fail(x *exchange, e *wire.Error)
-	owned() bool         // false if the exchange may have been handed to another Muster process
+	owned() bool         // false if the exchange may have been handed to another replica
 	release(x *exchange) // frees the exchange's resources after its handler has returned
 }
 

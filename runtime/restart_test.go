@@ -16,8 +16,8 @@ import (
 
 func nuidNext() string { return nuid.Next() }
 
-// Callers who repeat what failed, with its id, are done exactly once, whatever the servers go through meanwhile.
-func TestStoreGoesOnAfterRestarts(t *testing.T) {
+// A change that is retried with its request id is applied exactly once, across server restarts.
+func TestStoreAppliesOnceAcrossRestarts(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		a := bucketOf(t, connect(t, node.URL(), 1), testBucket)
@@ -60,7 +60,7 @@ func exactlyOnce(t *testing.T, logs [2]store.Log, injectFault func(round int)) {
 	// awaitNewer waits until a store returns a revision above the given one. A store whose request
 	// timed out may recover later than the other store.
 	awaitNewer := func(s *store.Store[tally], revision uint64) (r store.Result[tally]) {
-		natstest.Eventually(t, limit, "the writers go on", func() bool {
+		natstest.Eventually(t, limit, "the writers make progress", func() bool {
 			var err error
 			r, err = s.View(t.Context(), "key")
 			return err == nil && r.Revision > revision
@@ -84,7 +84,7 @@ func exactlyOnce(t *testing.T, logs [2]store.Log, injectFault func(round int)) {
 	doc := awaitNewer(stores[0], start).Doc
 	for w, want := range counts {
 		if name := fmt.Sprintf("w%d", w); doc[name] != want {
-			t.Errorf("%s made %d changes, each acknowledged once; stored are %d", name, want, doc[name])
+			t.Errorf("%s made %d changes, each acknowledged once, but %d are stored", name, want, doc[name])
 		}
 	}
 	wantChain(t, history(t, logs[1], "key"))

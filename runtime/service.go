@@ -25,10 +25,9 @@ import (
 	"muster/wire"
 )
 
-// Admission limits for one function (a Muster service) on one replica (process). A request beyond
-// maxInFlight or maxInFlightBytes gets a Busy error, long before the NATS client would drop
-// messages. pendingMessages and pendingBytes limit the client's buffer for each subscription, which
-// is normally almost empty.
+// Admission limits for one function on one replica. A request beyond maxInFlight or maxInFlightBytes
+// gets a Busy error, long before the NATS client would drop messages. pendingMessages and
+// pendingBytes limit the client's buffer for each subscription, which is normally almost empty.
 const (
 	maxInFlight      = 4096
 	maxInFlightBytes = 64 << 20
@@ -36,9 +35,8 @@ const (
 	pendingBytes     = 256 << 20
 )
 
-// Service is a running function: a NATS micro service with one endpoint for each op (operation),
-// plus the function's background goroutines. It serves requests, which have a waiting caller, and
-// triggers, which are asynchronous requests from a JetStream work queue.
+// Service is a running function: a NATS micro service with one endpoint for each op, plus the
+// function's background goroutines. It serves both requests and triggers.
 type Service struct {
 	fn       Function // includes the generated "schema" op
 	declared Function // as passed to Serve, without the "schema" op
@@ -49,8 +47,8 @@ type Service struct {
 	metrics  map[string]*opMetrics
 	triggers *trigger.Triggers   // nil if the function accepts no triggers
 	queues   []*trigger.Triggers // triggers, followed by the consumer of the function's jobs if it has any
-	// extraSubs are additional subscriptions to the function's queue group. The preferred replica
-	// holds them, so that NATS delivers most writes to it. The field is nil if triggers is nil.
+	// extraSubs are additional subscriptions to the function's queue group. The preferred writer holds
+	// them, so that NATS delivers most writes to it. The field is nil if triggers is nil.
 	extraSubs *extraSubscriptions
 	older     atomic.Pointer[olderReplicas] // latest count of replicas that run an older release
 
@@ -85,12 +83,12 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		s.workers.Go(func() { task(b.link.Feeding) }) // Stop cancels the Feeding context
 	}
 	b.awaitReady(ctx, fn)
-	// Ops with side effects (Acts) need the stall detector (Pulse), so that they can reject
-	// requests that expired while this process or its server was paused.
+	// Ops with side effects need the stall detector, so that they can reject requests that expired
+	// while this process or its server was paused.
 	if slices.ContainsFunc(fn.Ops, func(o Op) bool { return fn.Acts(&o) }) {
 		b.link.Pulse.Start(b.link.Closing, b.link.NC, b.link.Log, &b.link.Work)
 	}
-	if fn.Triggerable() && !fn.Custom { // false if fn is read-only or runs on a managed host
+	if fn.Triggerable() && !fn.Custom { // false if fn is read-only or runs on a hive or sled
 		var err error
 		// Once per process, export NATS metrics and serve requests for this replica's health
 		// report.
@@ -225,8 +223,6 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 	if s.fn.Acts(op) {
 		arrived = s.bus.link.Pulse.Sent(arrived)
 	}
-	// An exchange is one invocation of the handler. spec.CanonicalHeaders normalizes the case of header
-	// names.
 	x := &exchange{service: s, path: s.path, responder: requestResponder{}, op: op, metrics: m, in: spec.Inbound{
 		Subject: subject, Reply: reply, Data: data, Header: spec.CanonicalHeaders(header), Arrived: arrived,
 	}}

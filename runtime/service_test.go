@@ -55,8 +55,9 @@ func askOwn(nc *nats.Conn, op, body string, headers ...string) (e wire.ErrorBody
 	return e, json.Unmarshal(reply.Data, &e)
 }
 
-// A handler that does not come back in time is answered for. What changes nothing has surely changed nothing.
-func TestLate_SaysWhatIsKnown(t *testing.T) {
+// A handler that misses its deadline causes a timeout reply. The outcome is not_applied for a read,
+// and unknown for a write.
+func TestTimeout_ReportsTheOutcome(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		end := make(chan struct{})
@@ -78,7 +79,7 @@ func TestLate_SaysWhatIsKnown(t *testing.T) {
 	})
 }
 
-// An error has the caller's id, however early the request was refused.
+// An error has the caller's id, however early the request was rejected.
 func TestErrors_HaveTheCallersID(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
@@ -100,7 +101,7 @@ func TestErrors_HaveTheCallersID(t *testing.T) {
 	})
 }
 
-// A server that takes small messages only gets smaller ones.
+// A reply that exceeds the server's maximum payload becomes an error that fits.
 func TestReply_FitsTheSmallestServer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		for _, most := range []int32{4 << 10, 20 << 10, 64 << 10} {
@@ -116,7 +117,7 @@ func TestReply_FitsTheSmallestServer(t *testing.T) {
 	})
 }
 
-func TestServe_WhoIsStoppedAtItsStartEndsInOrder(t *testing.T) {
+func TestServe_CancelledDuringStartupStopsCleanly(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		p := natstest.StartProxy(t, natstest.Start(t).URL())
 		bus, first := serveOps(t, p.URL())

@@ -9,10 +9,9 @@ import (
 	"muster/wire"
 )
 
-// startSpan starts the tracing span of an exchange (one handler invocation) if tracing is enabled.
-// The span is named <function>.<op>, after the NATS service and its operation. startSpan replaces
-// the request's traceparent header, so that KV records written by the handler refer to the new span
-// as their parent.
+// startSpan starts the tracing span of an exchange if tracing is enabled. The span is named
+// <function>.<op>. startSpan replaces the request's traceparent header, so that KV records written
+// by the handler refer to the new span as their parent.
 func (x *exchange) startSpan() {
 	if x.service.bus.tracer == nil {
 		return
@@ -25,7 +24,7 @@ func (x *exchange) startSpan() {
 			"muster.request_id": in.First(wire.HeaderRequestID), "cloudevents.event_id": in.Cause,
 		},
 	}
-	if in.Trigger { // an asynchronous request from a stream; in.Cause is its CloudEvents ID
+	if in.Trigger { // in.Cause is the trigger's CloudEvents ID
 		s.Kind = spec.SpanTrigger
 	}
 	if in.Header == nil {

@@ -11,9 +11,9 @@ import (
 	"muster/wire"
 )
 
-// What somebody puts in a bucket by hand may have any header. One that is called like the server's own word on a delivery makes
-// no such word of it: mirrors, followers and feeds see a record.
-func TestStatusHeaderOfARecord_IsNoWordOfTheServers(t *testing.T) {
+// A manually written record may have any header. Mirrors, followers and feeds must not mistake one
+// with a Status header for a status message from the server.
+func TestStatusHeaderOfARecord_IsNotAServerStatus(t *testing.T) {
 	for name, value := range map[string]string{"record": `{"a":1}`, "empty": ""} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -36,12 +36,12 @@ func TestStatusHeaderOfARecord_IsNoWordOfTheServers(t *testing.T) {
 					if once, err := l.bus.Last(within(t), testBucket.Name, "k"); err != nil || string(once.Value) != value {
 						t.Errorf("read once: %q, %v", once.Value, err)
 					}
-					for range 20 { // some of them asked while a feed runs
+					for range 20 { // some of these views run while the feed is active
 						view(t, s, "other")
 					}
 				}
 				if _, why := m.Stale(time.Now()); why != nil || f.wasDisconnected() {
-					t.Errorf("in doubt: %v", why)
+					t.Errorf("the mirror is stale or the follower was disconnected: %v", why)
 				}
 			})
 		})

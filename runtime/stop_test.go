@@ -14,9 +14,8 @@ import (
 	"muster/wire"
 )
 
-// TestStop_AnswersWhoWouldWaitForLonger: who allows a request more time than the process has to stop is told in time that its
-// own is up.
-func TestStop_AnswersWhoWouldWaitForLonger(t *testing.T) {
+// A request whose timeout exceeds the shutdown timeout ends early, and its caller still gets a reply.
+func TestStop_RepliesToRequestsThatOutlastTheShutdown(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		bus := connect(t, node.URL(), 1)
@@ -25,18 +24,18 @@ func TestStop_AnswersWhoWouldWaitForLonger(t *testing.T) {
 			close(begun)
 			<-ctx.Done()
 			if ctx.Err() != context.DeadlineExceeded {
-				t.Errorf("the handler is told %v", ctx.Err())
+				t.Errorf("the handler's context ended with %v", ctx.Err())
 			}
 			return nil, wire.Errorf(wire.DeadlineExceeded, "ask again").With("outcome", wire.Recorded)
 		})
-		svc, err := bus.Serve(t.Context(), runtime.Function{Name: "patience", Version: "1.0.0", Ops: []runtime.Op{op}}, prometheus.NewRegistry())
+		svc, err := bus.Serve(t.Context(), runtime.Function{Name: "slow", Version: "1.0.0", Ops: []runtime.Op{op}}, prometheus.NewRegistry())
 		if err != nil {
 			t.Fatal(err)
 		}
 		answered := make(chan *nats.Msg, 1)
 		nc := natstest.Connect(t, node.URL())
 		go func() {
-			m, err := nc.RequestMsg(&nats.Msg{Subject: "muster.patience.wait", Header: nats.Header{wire.HeaderTimeout: {"60s"}}}, limit)
+			m, err := nc.RequestMsg(&nats.Msg{Subject: "muster.slow.wait", Header: nats.Header{wire.HeaderTimeout: {"60s"}}}, limit)
 			if err != nil {
 				t.Error(err)
 			}
@@ -48,7 +47,7 @@ func TestStop_AnswersWhoWouldWaitForLonger(t *testing.T) {
 		must(t, bus.Stop(ctx, svc))
 		var body wire.ErrorBody
 		if m := <-answered; m == nil || json.Unmarshal(m.Data, &body) != nil || body.Code != wire.DeadlineExceeded || body.Details["outcome"] != wire.Recorded {
-			t.Errorf("answered %+v", body)
+			t.Errorf("the reply is %+v", body)
 		}
 	})
 }

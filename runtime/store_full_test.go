@@ -23,13 +23,13 @@ func (r *rawBucket) configure(t *testing.T, change func(*jetstream.StreamConfig)
 	}
 }
 
-func TestStoreNoRoom(t *testing.T) {
+func TestStoreBucketFull(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		noRoom(t, newRawBucket(t, natstest.Start(t).URL(), 1))
+		bucketFull(t, newRawBucket(t, natstest.Start(t).URL(), 1))
 	})
 }
 
-func noRoom(t *testing.T, r *rawBucket) {
+func bucketFull(t *testing.T, r *rawBucket) {
 	s := newStore(bucketOf(t, connect(t, r.nc.ConnectedUrl(), r.copies), testBucket))
 	first := update(t, s, "key", store.Origin{}, add("a"))
 	r.configure(t, func(c *jetstream.StreamConfig) { c.MaxBytes = 4 << 10 })
@@ -37,7 +37,7 @@ func noRoom(t *testing.T, r *rawBucket) {
 		_, err := s.Update(within(t), "key", from, add(strings.Repeat("x", 5<<10)))
 		wantError(t, err, wire.Unavailable, "reason", wire.JetStreamUnavailable, "outcome", nil)
 		if t.Failed() {
-			t.Logf("that was %s", name)
+			t.Logf("the failed request was one %s", name)
 		}
 	}
 	if r := view(t, s, "key"); r.Revision != first.Revision {
@@ -48,8 +48,9 @@ func noRoom(t *testing.T, r *rawBucket) {
 	wantChanged(t, update(t, s, "key", request("key", "id", "body"), add(name)), tally{"a": 1, name: 1})
 }
 
-// A full bucket may take what is no larger than what it replaces. What is to find room beside that is refused, as a larger one is.
-func TestStoreNoRoomBesideWhatIsReplaced(t *testing.T) {
+// A full bucket accepts a value that is no larger than the one it replaces. With Entry.Beside, the
+// value must fit in addition to the old one.
+func TestStoreBucketFullRejectsABesideWrite(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		log := bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), runtime.Backends)
@@ -72,15 +73,15 @@ func TestStoreNoRoomBesideWhatIsReplaced(t *testing.T) {
 		r.configure(t, func(c *jetstream.StreamConfig) { c.MaxBytes = 1500 })
 		wantError(t, write(500, true), wire.Unavailable, "reason", wire.JetStreamUnavailable)
 		if err := write(500, false); err != nil {
-			t.Errorf("a smaller one is not taken: %v", err)
+			t.Errorf("a smaller value is rejected: %v", err)
 		}
 		if err := write(500, true); err != nil {
-			t.Errorf("there is room for both: %v", err)
+			t.Errorf("the write failed although both values fit: %v", err)
 		}
 	})
 }
 
-// A record that is too large for the bucket's own limit is too large, and nobody else's matter.
+// A record that exceeds the bucket's size limit fails with TooLarge, and does not affect other writes.
 func TestStoreBucketWithASizeLimit(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newRawBucket(t, natstest.Start(t).URL(), 1)
@@ -90,23 +91,23 @@ func TestStoreBucketWithASizeLimit(t *testing.T) {
 		first := begin(within(t), s, "first", request("first", "id", "body"), add("a"))
 		writes.await(t)
 		large := begin(within(t), s, "large", request("large", "id", "body"), add(strings.Repeat("x", 5<<10)))
-		small := begin(within(t), s, "small", request("small", "id", "body"), add("a")) // may be written with it
+		small := begin(within(t), s, "small", request("small", "id", "body"), add("a")) // may share a batch with the large one
 		writes.open()
 		if a := outcome(t, first); a.err != nil {
 			t.Error(a.err)
 		}
 		wantError(t, outcome(t, large).err, wire.TooLarge)
 		if a := outcome(t, small); a.err != nil {
-			t.Errorf("one beside it got %v", a.err)
+			t.Errorf("the concurrent small write got %v", a.err)
 		}
 		_, err := s.Update(within(t), "first", store.Origin{}, add(strings.Repeat("x", 5<<10)))
 		wantError(t, err, wire.TooLarge)
 	})
 }
 
-// A bucket that an operator made with the settings of any bucket takes what needs no more than that. A request with an id
-// does: it is told so, and nothing is changed.
-func TestStoreBucketMadeByHand(t *testing.T) {
+// A bucket that an operator has created with default settings accepts plain writes. A request with
+// an id needs more, so it fails and changes nothing.
+func TestStoreBucketWithDefaultSettings(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		if err := r.js.DeleteStream(within(t), wire.BucketStream(testBucket.Name)); err != nil {

@@ -14,18 +14,18 @@ import (
 
 // groupCases cover group commit: many concurrent writers of one key.
 var groupCases = conformance{
-	"WhatWaitsIsWrittenOnce":         writtenOnce,
-	"EachOfAGroupGetsItsOwnResult":   ownResults,
-	"EachAloneIsToldItsOwnDocument":  aloneResults,
-	"ManyWritersLoseNothing":         manyWriters,
-	"TwoReplicasLoseNothing":         twoReplicas,
-	"ALostRaceIsNotTheCallers":       lostRace,
-	"GivesUpAsContendedAfterALoss":   contended,
-	"WritersOfOtherKeysDoNotWait":    otherKeys,
-	"GroupIsBoundedAndNothingIsLeft": bounded,
+	"QueuedChangesShareOneWrite":         sharedWrite,
+	"EachChangeOfAGroupGetsItsOwnResult": ownResults,
+	"AloneReturnsEachChangesOwnDocument": aloneResults,
+	"ManyWritersLoseNothing":             manyWriters,
+	"TwoReplicasLoseNothing":             twoReplicas,
+	"SpuriousConflictIsRetried":          spuriousConflict,
+	"DeadlineAfterAConflictIsContended":  contended,
+	"WritersOfOtherKeysDoNotWait":        otherKeys,
+	"OversizedGroupIsWrittenCompletely":  oversizedGroup,
 }
 
-func writtenOnce(t *testing.T, p *bucketFixture, key string) {
+func sharedWrite(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	var done []<-chan storeResult
 	done = append(done, begin(within(t), s, key, store.Origin{}, add("first")))
@@ -36,15 +36,15 @@ func writtenOnce(t *testing.T, p *bucketFixture, key string) {
 	writes.open()
 	for _, d := range done {
 		if a := outcome(t, d); a.err != nil {
-			t.Errorf("one of the group failed: %v", a.err)
+			t.Errorf("a change of the group failed: %v", a.err)
 		}
 	}
 	revs := history(t, p.replicas[0], key)
 	if len(revs) != 2 {
-		t.Fatalf("%d revisions, want the first and one for all that waited behind it", len(revs))
+		t.Fatalf("%d revisions, want the first and one for all queued changes", len(revs))
 	}
 	if changes := wantChain(t, revs); changes != 64 {
-		t.Errorf("the revisions say that they carry %d changes, want 64", changes)
+		t.Errorf("the revisions carry %d changes, want 64", changes)
 	}
 	if got := string(revs[1].Value); got != `{"first":1,"later":63}` {
 		t.Errorf("stored %s", got)
@@ -53,24 +53,24 @@ func writtenOnce(t *testing.T, p *bucketFixture, key string) {
 
 func ownResults(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
-	no := wire.Errorf(wire.AgentDestroyed, "no")
+	rejection := wire.Errorf(wire.AgentDestroyed, "no")
 	first := begin(within(t), s, key, store.Origin{}, set("a", 1))
 	writes.await(t)
 	changed := begin(within(t), s, key, store.Origin{}, set("b", 1))
 	same := begin(within(t), s, key, store.Origin{}, set("a", 1))
-	refused := begin(within(t), s, key, store.Origin{}, addUnless("a", 1, no))
-	seesEarlier := begin(within(t), s, key, store.Origin{}, addUnless("b", 1, no))
+	rejected := begin(within(t), s, key, store.Origin{}, addUnless("a", 1, rejection))
+	seesEarlier := begin(within(t), s, key, store.Origin{}, addUnless("b", 1, rejection))
 	last := begin(within(t), s, key, store.Origin{}, set("c", 1))
 	writes.open()
 	wantChanged(t, outcome(t, first).Result, tally{"a": 1})
 	all := tally{"a": 1, "b": 1, "c": 1}
 	rev := wantChanged(t, outcome(t, changed).Result, all)
 	if a := outcome(t, same); a.err != nil || a.Changed || a.Revision != rev {
-		t.Errorf("what was so already: changed %t at %d, %v; want unchanged at %d", a.Changed, a.Revision, a.err, rev)
+		t.Errorf("the no-op: changed %t at %d, %v; want unchanged at %d", a.Changed, a.Revision, a.err, rev)
 	}
-	for _, d := range []<-chan storeResult{refused, seesEarlier} {
-		if a := outcome(t, d); !errors.Is(a.err, no) {
-			t.Errorf("the refused change got %v, want its own error", a.err)
+	for _, d := range []<-chan storeResult{rejected, seesEarlier} {
+		if a := outcome(t, d); !errors.Is(a.err, rejection) {
+			t.Errorf("the rejected change got %v, want its own error", a.err)
 		}
 	}
 	if got := wantChanged(t, outcome(t, last).Result, all); got != rev {
@@ -165,15 +165,15 @@ func flood(t *testing.T, stores []*store.Store[tally], log store.Log, key string
 	}
 	revs := history(t, log, key)
 	changes := wantChain(t, revs)
-	if header(revs[0], wire.HeaderCEPrevious) == "0" && changes != writers*each { // else the oldest are gone
+	if header(revs[0], wire.HeaderCEPrevious) == "0" && changes != writers*each { // otherwise the oldest revisions were discarded
 		t.Errorf("the revisions carry %d changes, want %d", changes, writers*each)
 	}
 	return len(revs)
 }
 
-// lostRace simulates the "write in flight" conflict that a cluster can report for a correct
+// spuriousConflict simulates the "write in flight" conflict that a cluster can report for a correct
 // revision.
-func lostRace(t *testing.T, p *bucketFixture, key string) {
+func spuriousConflict(t *testing.T, p *bucketFixture, key string) {
 	losses := 0
 	s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 		if losses++; losses <= 5 {
@@ -200,7 +200,7 @@ func contended(t *testing.T, p *bucketFixture, key string) {
 			return pass()
 		},
 		onRead: func(string) error {
-			if wrote { // the second look, after the race was lost
+			if wrote { // the second read, after the conflict
 				reread.wait()
 			}
 			return nil
@@ -230,8 +230,8 @@ func otherKeys(t *testing.T, p *bucketFixture, key string) {
 	wantChanged(t, outcome(t, done).Result, tally{"a": 1})
 }
 
-// bounded queues more changes than fit in one atomic batch.
-func bounded(t *testing.T, p *bucketFixture, key string) {
+// oversizedGroup queues more changes than fit in one atomic batch.
+func oversizedGroup(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	done := []<-chan storeResult{begin(within(t), s, key, store.Origin{}, add("a"))}
 	writes.await(t)

@@ -16,21 +16,21 @@ import (
 // idempotencyCases cover requests with an id. A retry on any replica returns the first outcome,
 // regardless of later changes.
 var idempotencyCases = conformance{
-	"RetryGetsTheFirstOutcome":           retryGetsFirst,
-	"RetryOfANoOpGetsTheFirstOutcome":    retryOfNoOp,
-	"RetryIsNotRefusedByWhatCameAfter":   retryNotRefused,
-	"RetryOutlivesAnUnreadableHandPut":   retryUnreadable,
-	"RetryOutlivesAFullRecord":           retryFull,
-	"RetryOfALargeRecord":                retryLarge,
-	"RetriesOfAGroup":                    retriesOfGroup,
-	"OtherBodyIsRefused":                 otherBody,
-	"OtherSubjectIsAnotherId":            otherSubject,
-	"SameIdAtOnceOnOneReplica":           sameIDOneReplica,
-	"SameIdAtOnceOnTwoReplicas":          sameIDTwoReplicas,
-	"FailedRequestIsJudgedAnew":          failedAnew,
-	"MemoExpires":                        memoExpires,
-	"OldIdInAGroupTakesNobodyDown":       oldIDInGroup,
-	"SameIdAtOnceIsRefusedWithItsReason": sameIDRefused,
+	"RetryGetsTheFirstOutcome":             retryGetsFirst,
+	"RetryOfANoOpGetsTheFirstOutcome":      retryOfNoOp,
+	"RetryIgnoresItsPrecondition":          retryIgnoresPrecondition,
+	"RetrySurvivesACorruptRecord":          retryUnreadable,
+	"RetrySurvivesAFullRecord":             retryFull,
+	"RetryOfALargeRecord":                  retryLarge,
+	"RetriesOfAGroup":                      retriesOfGroup,
+	"OtherBodyIsRejected":                  otherBody,
+	"IDIsScopedToItsSubject":               otherSubject,
+	"ConcurrentSameIDOnOneReplica":         sameIDOneReplica,
+	"ConcurrentSameIDOnTwoReplicas":        sameIDTwoReplicas,
+	"FailedRequestIsEvaluatedAgain":        failedIsEvaluatedAgain,
+	"IdempotencyRecordExpires":             idempotencyRecordExpires,
+	"RetryDoesNotFailItsGroup":             retryInGroup,
+	"ConcurrentSameIDGetsTheSameRejection": sameIDRejected,
 }
 
 func retryGetsFirst(t *testing.T, p *bucketFixture, key string) {
@@ -51,14 +51,14 @@ func retryGetsFirst(t *testing.T, p *bucketFixture, key string) {
 	update(t, b, key, store.Origin{}, set("a", 9))
 	retry("after a newer change")
 	p.put(t, key, `{"a":5}`)
-	retry("after a put by hand")
+	retry("after a manual put")
 	wantDoc(t, view(t, a, key), tally{"a": 5})
 	p.remove(t, key, false)
-	retry("after a delete by hand")
+	retry("after a manual delete")
 	p.remove(t, key, true)
-	retry("after a purge by hand")
+	retry("after a manual purge")
 	if r := view(t, b, key); r.Revision != 0 {
-		t.Errorf("a retry brought the record back: revision %d", r.Revision)
+		t.Errorf("a retry restored the record: revision %d", r.Revision)
 	}
 }
 
@@ -83,7 +83,7 @@ func retryOfNoOp(t *testing.T, p *bucketFixture, key string) {
 
 // The retry of a request with if_revision conflicts with its own first attempt. It must not fail
 // for that.
-func retryNotRefused(t *testing.T, p *bucketFixture, key string) {
+func retryIgnoresPrecondition(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	base := update(t, a, key, store.Origin{}, set("a", 1))
 	mismatch := wire.Errorf(wire.RevisionMismatch, "another revision")
@@ -190,7 +190,7 @@ func retriesOfGroup(t *testing.T, p *bucketFixture, key string) {
 func otherBody(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, request(key, "id", "body"), add("a"))
-	for _, change := range []store.Change[tally]{add("a"), set("a", 1), addUnless("a", 1, errRejected)} { // changes, changes nothing, is refused
+	for _, change := range []store.Change[tally]{add("a"), set("a", 1), addUnless("a", 1, errRejected)} { // a change, a no-op and a rejection
 		for _, s := range []*store.Store[tally]{a, b} {
 			_, err := s.Update(within(t), key, request(key, "id", "other body"), change)
 			wantError(t, err, wire.RequestIDReused)
@@ -198,7 +198,7 @@ func otherBody(t *testing.T, p *bucketFixture, key string) {
 	}
 	wantDoc(t, view(t, a, key), tally{"a": 1})
 
-	s, writes := heldWrites(p.replicas[0]) // and at the same time
+	s, writes := heldWrites(p.replicas[0]) // the same for concurrent requests
 	plain := begin(within(t), s, key, store.Origin{}, add("a"))
 	writes.await(t)
 	first := begin(within(t), s, key, request(key, "id2", "body"), add("a"))
@@ -226,7 +226,7 @@ func otherSubject(t *testing.T, p *bucketFixture, key string) {
 func sameIDOneReplica(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	from := request(key, "id", "body")
-	begun := []<-chan storeResult{begin(within(t), s, key, from, add("a"))} // two in one group, and one on its way before them
+	begun := []<-chan storeResult{begin(within(t), s, key, from, add("a"))} // in flight before the next two, which form one group
 	writes.await(t)
 	begun = append(begun, begin(within(t), s, key, from, add("a")), begin(within(t), s, key, from, add("a")))
 	writes.open()
@@ -259,12 +259,12 @@ func oneEffect(t *testing.T, p *bucketFixture, key string, begun []<-chan storeR
 		if a.err != nil {
 			t.Fatal(a.err)
 		}
-		wantSame(t, "another of the same id", first.Result, a.Result)
+		wantSame(t, "another attempt with the same id", first.Result, a.Result)
 	}
 	wantWrites(t, p.replicas[0], key, 0, 1)
 }
 
-func sameIDRefused(t *testing.T, p *bucketFixture, key string) {
+func sameIDRejected(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	plain := begin(within(t), s, key, store.Origin{}, set("a", 1))
 	writes.await(t)
@@ -277,7 +277,7 @@ func sameIDRefused(t *testing.T, p *bucketFixture, key string) {
 	wantError(t, outcome(t, second).err, wire.AgentDestroyed)
 }
 
-func failedAnew(t *testing.T, p *bucketFixture, key string) {
+func failedIsEvaluatedAgain(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	from := request(key, "id", "body")
@@ -286,13 +286,13 @@ func failedAnew(t *testing.T, p *bucketFixture, key string) {
 	update(t, b, key, store.Origin{}, set("a", 2))
 	first := update(t, b, key, from, addUnless("a", 1, errRejected))
 	wantChanged(t, first, tally{"a": 3})
-	wantSame(t, "the retry of what succeeded", first, update(t, a, key, from, addUnless("a", 1, errRejected)))
+	wantSame(t, "the retry of the successful attempt", first, update(t, a, key, from, addUnless("a", 1, errRejected)))
 	_, err = a.Update(within(t), key, request(key, "id2", "body"), addUnless("a", 3, errRejected))
 	wantError(t, err, wire.AgentDestroyed)
-	update(t, a, key, request(key, "id2", "other body"), set("a", 4)) // nothing was remembered, so it may be another one
+	update(t, a, key, request(key, "id2", "other body"), set("a", 4)) // the failure left no idempotency record, so the body may differ
 }
 
-func memoExpires(t *testing.T, p *bucketFixture, key string) {
+func idempotencyRecordExpires(t *testing.T, p *bucketFixture, key string) {
 	s := store.New(p.replicas[0], codec, store.Config{EventType: testBucket.EventType, MemoTTL: time.Second})
 	from, noOp := request(key, "id", "body"), request(key, "id2", "body")
 	first := update(t, s, key, from, add("a"))
@@ -301,9 +301,9 @@ func memoExpires(t *testing.T, p *bucketFixture, key string) {
 		wantSame(t, "a retry just before the TTL ends", first, update(t, s, key, from, add("a")))
 	}
 	update(t, s, key, noOp, set("a", 1))
-	for _, memo := range []string{from.MemoKey, noOp.MemoKey} {
-		natstest.Eventually(t, limit, memo+" is gone", func() bool {
-			r, err := p.replicas[1].Last(within(t), memo)
+	for _, idempotencyKey := range []string{from.MemoKey, noOp.MemoKey} {
+		natstest.Eventually(t, limit, idempotencyKey+" is gone", func() bool {
+			r, err := p.replicas[1].Last(within(t), idempotencyKey)
 			return err == nil && r.Revision == 0
 		})
 	}
@@ -313,7 +313,7 @@ func memoExpires(t *testing.T, p *bucketFixture, key string) {
 
 // The server rejects a whole batch that contains a retry. The batch's other requests must still
 // succeed.
-func oldIDInGroup(t *testing.T, p *bucketFixture, key string) {
+func retryInGroup(t *testing.T, p *bucketFixture, key string) {
 	first := update(t, newStore(p.replicas[1]), key, request(key, "old", "body"), add("a"))
 	s, writes := heldWrites(p.replicas[0])
 	begun := []<-chan storeResult{begin(within(t), s, key, store.Origin{}, add("a"))}
@@ -324,27 +324,28 @@ func oldIDInGroup(t *testing.T, p *bucketFixture, key string) {
 	writes.open()
 	for _, d := range begun {
 		if a := outcome(t, d); a.err != nil || !a.Changed {
-			t.Errorf("one beside the retry: changed %t, %v", a.Changed, a.err)
+			t.Errorf("another request of the retry's group: changed %t, %v", a.Changed, a.err)
 		}
 	}
 	wantSame(t, "the retry", first, outcome(t, old).Result)
 	wantDoc(t, view(t, s, key), tally{"a": 4})
 }
 
-// A memo lies beside the record: with a TTL of its own, and out of the way of who reads the bucket by hand.
-func TestMemoIsOutOfTheWay(t *testing.T) {
+// An idempotency record has its own key and TTL, and is invisible to a KV client that reads or
+// watches records.
+func TestIdempotencyRecordIsSeparateFromTheRecord(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newRawBucket(t, natstest.Start(t).URL(), 1)
 		s := newStore(bucketOf(t, connect(t, r.nc.ConnectedUrl(), 1), testBucket))
 		from, noOp := request("key", "id", "body"), request("key", "id2", "body")
 		first := update(t, s, "key", from, add("a"))
 		update(t, s, "key", noOp, set("a", 1))
-		for _, memo := range []string{from.MemoKey, noOp.MemoKey} {
-			m, err := r.stream.GetLastMsgForSubject(within(t), r.subject(memo))
+		for _, idempotencyKey := range []string{from.MemoKey, noOp.MemoKey} {
+			m, err := r.stream.GetLastMsgForSubject(within(t), r.subject(idempotencyKey))
 			if err != nil {
-				t.Errorf("the memo %s: %v", memo, err)
+				t.Errorf("the idempotency record %s: %v", idempotencyKey, err)
 			} else if ttl := m.Header.Get(jetstream.MsgTTLHeader); ttl != store.IdempotencyTTL.String() {
-				t.Errorf("the memo %s is stored with TTL %q, want %v", memo, ttl, store.IdempotencyTTL)
+				t.Errorf("the idempotency record %s is stored with TTL %q, want %v", idempotencyKey, ttl, store.IdempotencyTTL)
 			}
 		}
 		kv := keyValue(t, r.nc, testBucket.Name)
@@ -354,7 +355,7 @@ func TestMemoIsOutOfTheWay(t *testing.T) {
 		if all, err := kv.History(within(t), "key"); err != nil || len(all) != 1 {
 			t.Errorf("kv history: %v, %v", all, err)
 		}
-		watch, err := kv.Watch(within(t), "*") // what a follower of all records asks for
+		watch, err := kv.Watch(within(t), "*") // the filter that selects all records
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -363,7 +364,7 @@ func TestMemoIsOutOfTheWay(t *testing.T) {
 			t.Errorf("watched: %v", e)
 		}
 		if e := <-watch.Updates(); e != nil {
-			t.Errorf("watched beside the record: %v", e)
+			t.Errorf("the watch delivered more than the record: %v", e)
 		}
 	})
 }

@@ -10,17 +10,17 @@ import (
 	"muster/wire"
 )
 
-// Sizes and deadlines.
+// limitCases cover size limits and deadlines.
 var limitCases = conformance{
-	"TooLargeChangesNothing":         tooLarge,
-	"TooLargeFailsAlone":             tooLargeAlone,
-	"LargestFits":                    largest,
-	"DeadlineBeforeAnythingWasSent":  deadlineBefore,
-	"DeadlineInLine":                 deadlineInLine,
-	"DeadlinePassedLongAgo":          deadlinePassed,
-	"DeadlineWhileOnItsWay":          deadlineOnTheWay,
-	"DeadlineOfAView":                deadlineOfView,
-	"GoneCallerIsNotWrittenForLater": goneCaller,
+	"TooLargeChangesNothing":        tooLarge,
+	"TooLargeFailsAlone":            tooLargeAlone,
+	"LargestFits":                   largest,
+	"DeadlineBeforeAnythingWasSent": deadlineBefore,
+	"DeadlineWhileQueued":           deadlineQueued,
+	"DeadlinePassedLongAgo":         deadlinePassed,
+	"DeadlineWhileInFlight":         deadlineInFlight,
+	"DeadlineOfAView":               deadlineOfView,
+	"ExpiredChangeIsNotRetried":     expiredNotRetried,
 }
 
 func tooLarge(t *testing.T, p *bucketFixture, key string) {
@@ -35,7 +35,7 @@ func tooLarge(t *testing.T, p *bucketFixture, key string) {
 	if r := view(t, s, key); r.Revision != before.Revision {
 		t.Errorf("revision went from %d to %d", before.Revision, r.Revision)
 	}
-	wantChanged(t, update(t, s, key, request(key, "id", "body"), add("a")), tally{"a": 2}) // at once, and the id is free
+	wantChanged(t, update(t, s, key, request(key, "id", "body"), add("a")), tally{"a": 2}) // the id is reusable immediately
 	wantChanged(t, update(t, s, key+"-other", store.Origin{}, add("a")), tally{"a": 1})
 }
 
@@ -51,7 +51,7 @@ func tooLargeAlone(t *testing.T, p *bucketFixture, key string) {
 	writes.open()
 	for _, d := range []<-chan storeResult{first, before, after, again} {
 		if a := outcome(t, d); a.err != nil || !a.Changed {
-			t.Errorf("beside one that is too large: changed %t, %v", a.Changed, a.err)
+			t.Errorf("a change in a group with an oversized one: changed %t, %v", a.Changed, a.err)
 		}
 	}
 	wantError(t, outcome(t, large).err, wire.TooLarge, "limit", s.MaxValue())
@@ -98,7 +98,7 @@ func deadlinePassed(t *testing.T, p *bucketFixture, key string) {
 	wantChanged(t, update(t, s, key, store.Origin{}, add("a")), tally{"a": 2})
 }
 
-func deadlineInLine(t *testing.T, p *bucketFixture, key string) {
+func deadlineQueued(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	first := begin(within(t), s, key, store.Origin{}, add("a"))
 	writes.await(t)
@@ -111,7 +111,7 @@ func deadlineInLine(t *testing.T, p *bucketFixture, key string) {
 	wantChanged(t, update(t, s, key, store.Origin{}, add("a")), tally{"a": 2})
 }
 
-func deadlineOnTheWay(t *testing.T, p *bucketFixture, key string) {
+func deadlineInFlight(t *testing.T, p *bucketFixture, key string) {
 	s, writes := heldWrites(p.replicas[0])
 	ctx, cancel := context.WithCancel(t.Context())
 	done := begin(ctx, s, key, store.Origin{}, add("a"))
@@ -119,7 +119,7 @@ func deadlineOnTheWay(t *testing.T, p *bucketFixture, key string) {
 	cancel()
 	wantError(t, outcome(t, done).err, wire.DeadlineExceeded, "outcome", wire.Unknown)
 	writes.open()
-	wantChanged(t, update(t, s, key, store.Origin{}, add("a")), tally{"a": 2}) // it was stored, and is not lost
+	wantChanged(t, update(t, s, key, store.Origin{}, add("a")), tally{"a": 2}) // the first change was stored
 }
 
 func deadlineOfView(t *testing.T, p *bucketFixture, key string) {
@@ -132,7 +132,7 @@ func deadlineOfView(t *testing.T, p *bucketFixture, key string) {
 }
 
 // A write that loses a race after the caller's deadline is not retried.
-func goneCaller(t *testing.T, p *bucketFixture, key string) {
+func expiredNotRetried(t *testing.T, p *bucketFixture, key string) {
 	held := newBreakpoint()
 	s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 		held.wait()

@@ -12,15 +12,15 @@ import (
 
 // lostCases cover writes whose request or reply is lost.
 var lostCases = conformance{
-	"LostAnswerIsFound":             lostAnswer,
+	"LostAckIsRecovered":            lostAck,
 	"LostRequestIsSentAgain":        lostRequest,
-	"LateCopyCountsOnce":            lateCopy,
-	"LostAnswerBehindANewerChange":  lostAnswerNewer,
-	"LostRequestBehindANewerChange": lostRequestNewer,
+	"LateCopyIsAppliedOnce":         lateCopy,
+	"LostAckWithANewerChange":       lostAckNewer,
+	"LostRequestWithANewerChange":   lostRequestNewer,
 	"PurgeHidesTheOutcome":          purgeHides,
-	"CannotLookSaysUnknown":         cannotLook,
-	"RefusedForGoodIsNotUnknown":    refusedForGood,
-	"LostAnswerOfAMemo":             lostMemo,
+	"FailedReadBackIsUnknown":       failedReadBack,
+	"DefiniteRejectionIsNotUnknown": definiteRejection,
+	"LostAckOfAnIdempotencyRecord":  lostAckOfNoOp,
 }
 
 // origins returns a request without an id and a request with an id. The latter is written as an
@@ -41,7 +41,7 @@ func each(t *testing.T, key string, run func(t *testing.T, key string, from stor
 	}
 }
 
-func lostAnswer(t *testing.T, p *bucketFixture, key string) {
+func lostAck(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		lose := 1
 		s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
@@ -54,7 +54,7 @@ func lostAnswer(t *testing.T, p *bucketFixture, key string) {
 		r := update(t, s, key, from, add("a"))
 		wantChanged(t, r, tally{"a": 1})
 		if revs := history(t, p.replicas[1], key); len(revs) != 1 || revs[0].Revision != r.Revision {
-			t.Errorf("stored %+v, want revision %d alone", revs, r.Revision)
+			t.Errorf("stored %+v, want only revision %d", revs, r.Revision)
 		}
 		wantChanged(t, update(t, s, key, store.Origin{}, add("a")), tally{"a": 2})
 	})
@@ -85,19 +85,19 @@ func lateCopy(t *testing.T, p *bucketFixture, key string) {
 				return 0, store.ErrUnacknowledged
 			}
 			if _, err := late(); err != nil {
-				t.Errorf("the late copy was refused: %v", err)
+				t.Errorf("the late copy was rejected: %v", err)
 			}
 			return pass()
 		}})
 		r := update(t, s, key, from, add("a"))
 		wantChanged(t, r, tally{"a": 1})
 		if revs := history(t, p.replicas[1], key); len(revs) != 1 || revs[0].Revision != r.Revision {
-			t.Errorf("stored %+v, want revision %d alone", revs, r.Revision)
+			t.Errorf("stored %+v, want only revision %d", revs, r.Revision)
 		}
 	})
 }
 
-func lostAnswerNewer(t *testing.T, p *bucketFixture, key string) {
+func lostAckNewer(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		rival := newStore(p.replicas[1])
 		lose := true
@@ -113,7 +113,7 @@ func lostAnswerNewer(t *testing.T, p *bucketFixture, key string) {
 		r := update(t, s, key, from, add("a"))
 		wantChanged(t, r, tally{"a": 1})
 		if revs := history(t, p.replicas[1], key); len(revs) != 2 || revs[0].Revision != r.Revision {
-			t.Errorf("stored %+v, want revision %d and the rival's behind it", revs, r.Revision)
+			t.Errorf("stored %+v, want revision %d and the rival's after it", revs, r.Revision)
 		}
 		wantDoc(t, view(t, s, key), tally{"a": 1, "rival": 1})
 	})
@@ -150,7 +150,7 @@ func purgeHides(t *testing.T, p *bucketFixture, key string) {
 			return revision, err
 		}})
 		r, err := s.Update(within(t), key, from, add("a"))
-		if from.MemoKey != "" && err == nil { // the memo tells
+		if from.MemoKey != "" && err == nil { // the idempotency record has the outcome
 			wantChanged(t, r, tally{"a": 1})
 			return
 		}
@@ -159,26 +159,26 @@ func purgeHides(t *testing.T, p *bucketFixture, key string) {
 			wantChanged(t, update(t, s, key, from, add("a")), tally{"a": 1})
 		}
 		if r := view(t, s, key); r.Revision != 0 {
-			t.Errorf("written again behind the purge: revision %d, %v", r.Revision, r.Doc)
+			t.Errorf("written again after the purge: revision %d, %v", r.Revision, r.Doc)
 		}
 	})
 }
 
-func cannotLook(t *testing.T, p *bucketFixture, key string) {
+func failedReadBack(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
 		gone := wire.Errorf(wire.Unavailable, "gone").With("reason", wire.NotConnected)
-		blind := true
+		disconnected := true
 		s := newStore(&tap{
 			Log: p.replicas[0],
 			onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
 				revision, err := pass()
-				if blind {
+				if disconnected {
 					return 0, store.ErrUnacknowledged
 				}
 				return revision, err
 			},
 			onFind: func(string) error {
-				if blind {
+				if disconnected {
 					return gone
 				}
 				return nil
@@ -187,9 +187,9 @@ func cannotLook(t *testing.T, p *bucketFixture, key string) {
 		_, err := s.Update(within(t), key, from, add("a"))
 		wantError(t, err, wire.Unavailable, "reason", wire.NotConnected, "outcome", wire.Unknown)
 		if len(gone.Details) != 1 {
-			t.Errorf("the log's own error was written to: %v", gone.Details)
+			t.Errorf("the log's own error was modified: %v", gone.Details)
 		}
-		blind = false
+		disconnected = false
 		if from.MemoKey != "" {
 			wantChanged(t, update(t, s, key, from, add("a")), tally{"a": 1})
 		}
@@ -197,11 +197,11 @@ func cannotLook(t *testing.T, p *bucketFixture, key string) {
 	})
 }
 
-func refusedForGood(t *testing.T, p *bucketFixture, key string) {
+func definiteRejection(t *testing.T, p *bucketFixture, key string) {
 	each(t, key, func(t *testing.T, key string, from store.Origin) {
-		refuse := true
+		reject := true
 		s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
-			if refuse {
+			if reject {
 				return 0, wire.Errorf(wire.Unavailable, "no room").With("reason", wire.JetStreamUnavailable)
 			}
 			return pass()
@@ -209,14 +209,14 @@ func refusedForGood(t *testing.T, p *bucketFixture, key string) {
 		_, err := s.Update(within(t), key, from, add("a"))
 		wantError(t, err, wire.Unavailable, "reason", wire.JetStreamUnavailable, "outcome", nil)
 		wantWrites(t, p.replicas[0], key, 0, 0)
-		refuse = false
+		reject = false
 		wantChanged(t, update(t, s, key, from, add("a")), tally{"a": 1})
 	})
 }
 
 // A request that changes nothing writes only its idempotency record. The reply to that write is
 // lost.
-func lostMemo(t *testing.T, p *bucketFixture, key string) {
+func lostAckOfNoOp(t *testing.T, p *bucketFixture, key string) {
 	first := update(t, newStore(p.replicas[1]), key, store.Origin{}, set("a", 1))
 	lose := 2
 	s := newStore(&tap{Log: p.replicas[0], onWrite: func(_ []store.Entry, pass func() (uint64, error)) (uint64, error) {
@@ -235,8 +235,9 @@ func lostMemo(t *testing.T, p *bucketFixture, key string) {
 	wantSame(t, "the retry", r, update(t, newStore(p.replicas[1]), key, from, set("a", 1)))
 }
 
-// A write that is never answered, and of which no trace is ever found, is unknown; in 2 s, as the contract has it.
-func TestStoreNeverAnswered(t *testing.T) {
+// A write that is never acknowledged and cannot be found has an unknown outcome, within the 2 s of
+// the contract.
+func TestStoreWriteNeverAcknowledged(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		each(t, "key", func(t *testing.T, key string, from store.Origin) {
 			m := store.NewMemory(testBucket.Name)
@@ -252,7 +253,7 @@ func TestStoreNeverAnswered(t *testing.T) {
 	})
 }
 
-// A log that does not answer reads is unavailable, in 2 s.
+// A log that does not reply to reads is reported as unavailable within 2 s.
 func TestStoreReadsNeverAnswered(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := newStore(unresponsiveLog{store.NewMemory(testBucket.Name)})

@@ -30,8 +30,8 @@ func createsOver(t *testing.T, p *bucketFixture, key string, purge bool) {
 		if r := view(t, s, key); r.Revision != 0 || len(r.Doc) != 0 {
 			t.Errorf("a removed key shows revision %d, %v", r.Revision, r.Doc)
 		}
-		for _, s := range []*store.Store[tally]{s, newStore(p.replicas[1])} { // one that knew the old record, one that knows nothing
-			var shown tally // what the change saw when it counted
+		for _, s := range []*store.Store[tally]{s, newStore(p.replicas[1])} { // one with the old record cached, and one with an empty cache
+			var shown tally // the document that the change's last attempt saw
 			var at uint64
 			got := wantChanged(t, update(t, s, key, store.Origin{}, func(d tally, rev uint64) (bool, error) {
 				shown, at = maps.Clone(d), rev
@@ -39,7 +39,7 @@ func createsOver(t *testing.T, p *bucketFixture, key string, purge bool) {
 				return true, nil
 			}), tally{"a": 1})
 			if len(shown) != 0 || at != 0 {
-				t.Errorf("behind a marker the change was shown %v at revision %d", shown, at)
+				t.Errorf("after a marker, the change saw %v at revision %d", shown, at)
 			}
 			if got <= marker.Revision {
 				t.Errorf("revision %d does not follow the marker's, %d", got, marker.Revision)
@@ -51,7 +51,7 @@ func createsOver(t *testing.T, p *bucketFixture, key string, purge bool) {
 	}
 }
 
-// A key that expired, in a bucket that keeps markers of that.
+// The key has expired in a bucket that keeps expiry markers.
 func TestStoreCreatesOverAnExpiry(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := newRawBucket(t, natstest.Start(t).URL(), 1)

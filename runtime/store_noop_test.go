@@ -11,18 +11,18 @@ import (
 // noWriteCases cover results that write nothing: no-ops and rejections. The store's cached revision
 // may be stale, so it must never be the basis of such a result.
 var noWriteCases = conformance{
-	"NoOpWritesNothing":               noOpWritesNothing,
-	"StaleGuessGivesNoNoOp":           staleNoOp,
-	"StaleGuessFindsTheNoOp":          staleFindsNoOp,
-	"StaleGuessGivesNoRefusal":        staleRefusal,
-	"StaleGuessFindsTheRefusal":       staleFindsRefusal,
-	"RemovedKeyGivesNoNoOp":           removedNoOp,
-	"NoOpOfNothingIsRevisionZero":     noOpOfNothing,
-	"RefusedChangeWritesNothing":      refusedWritesNothing,
-	"ChangeThatFailsLeavesDocAlone":   failedLeavesDoc,
-	"JudgementOfAGroupIsTheLeaders":   groupOfNoOps,
-	"NoOpNamesTheLeadersRevision":     noOpRevision,
-	"HandPutIsSeenByTheNextJudgement": handPutSeen,
+	"NoOpWritesNothing":                      noOpWritesNothing,
+	"StaleCacheGivesNoNoOp":                  staleNoOp,
+	"StaleCacheFindsTheNoOp":                 staleFindsNoOp,
+	"StaleCacheGivesNoRejection":             staleRejection,
+	"StaleCacheFindsTheRejection":            staleFindsRejection,
+	"RemovedKeyGivesNoNoOp":                  removedNoOp,
+	"NoOpOnAnAbsentKeyHasRevisionZero":       noOpOnAbsentKey,
+	"RejectedChangeWritesNothing":            rejectedWritesNothing,
+	"FailedChangeLeavesTheDocumentUnchanged": failedLeavesDoc,
+	"GroupIsEvaluatedOnTheLatestRevision":    groupOfNoOps,
+	"NoOpReturnsTheLatestRevision":           noOpRevision,
+	"NextChangeSeesAManualPut":               manualPutSeen,
 }
 
 var errRejected = wire.Errorf(wire.AgentDestroyed, "no")
@@ -42,7 +42,7 @@ func staleNoOp(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	update(t, b, key, store.Origin{}, set("a", 2))
-	wantChanged(t, update(t, a, key, store.Origin{}, set("a", 1)), tally{"a": 1}) // a's guess says that it is so
+	wantChanged(t, update(t, a, key, store.Origin{}, set("a", 1)), tally{"a": 1}) // a no-op according to a's cache
 	wantWrites(t, p.replicas[0], key, 0, 3)
 }
 
@@ -56,19 +56,19 @@ func staleFindsNoOp(t *testing.T, p *bucketFixture, key string) {
 	wantWrites(t, p.replicas[0], key, 0, 2)
 }
 
-func staleRefusal(t *testing.T, p *bucketFixture, key string) {
+func staleRejection(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	update(t, b, key, store.Origin{}, set("a", 2))
 	wantChanged(t, update(t, a, key, store.Origin{}, addUnless("a", 1, errRejected)), tally{"a": 3})
 }
 
-func staleFindsRefusal(t *testing.T, p *bucketFixture, key string) {
+func staleFindsRejection(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	update(t, b, key, store.Origin{}, set("a", 2))
 	if _, err := a.Update(within(t), key, store.Origin{}, addUnless("a", 2, errRejected)); !errors.Is(err, errRejected) {
-		t.Errorf("got %v, want the change's own refusal", err)
+		t.Errorf("got %v, want the change's own rejection", err)
 	}
 	wantDoc(t, view(t, b, key), tally{"a": 2})
 }
@@ -84,7 +84,7 @@ func removedNoOp(t *testing.T, p *bucketFixture, key string) {
 	}
 }
 
-func noOpOfNothing(t *testing.T, p *bucketFixture, key string) {
+func noOpOnAbsentKey(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	nothing := func(tally, uint64) (bool, error) { return false, nil }
 	for _, from := range []store.Origin{{}, request(key, "id", "body")} {
@@ -95,10 +95,10 @@ func noOpOfNothing(t *testing.T, p *bucketFixture, key string) {
 	wantWrites(t, p.replicas[0], key, 0, 0)
 }
 
-func refusedWritesNothing(t *testing.T, p *bucketFixture, key string) {
+func rejectedWritesNothing(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	if _, err := s.Update(within(t), key, store.Origin{}, addUnless("a", 0, errRejected)); !errors.Is(err, errRejected) {
-		t.Errorf("got %v, want the change's own refusal", err)
+		t.Errorf("got %v, want the change's own rejection", err)
 	}
 	wantWrites(t, p.replicas[0], key, 0, 0)
 }
@@ -106,7 +106,7 @@ func refusedWritesNothing(t *testing.T, p *bucketFixture, key string) {
 func failedLeavesDoc(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	update(t, s, key, store.Origin{}, set("a", 1))
-	for range 3 { // the last two are judged on the guess
+	for range 3 { // the last two start from the cached revision
 		_, err := s.Update(within(t), key, store.Origin{}, addUnless("a", 1, errRejected))
 		wantError(t, err, wire.AgentDestroyed)
 	}
@@ -125,16 +125,16 @@ func groupOfNoOps(t *testing.T, p *bucketFixture, key string) {
 	}})
 	first := begin(within(t), a, key, store.Origin{}, set("a", 1))
 	held.await(t)
-	update(t, newStore(p.replicas[1]), key, store.Origin{}, set("a", 2)) // before a knows that its own is stored
+	update(t, newStore(p.replicas[1]), key, store.Origin{}, set("a", 2)) // before a's write is acknowledged
 	again := begin(within(t), a, key, store.Origin{}, set("a", 1))
-	refused := begin(within(t), a, key, store.Origin{}, addUnless("a", 1, errRejected))
+	rejected := begin(within(t), a, key, store.Origin{}, addUnless("a", 1, errRejected))
 	held.open()
 	if a := outcome(t, first); a.err != nil {
 		t.Fatal(a.err)
 	}
 	wantChanged(t, outcome(t, again).Result, tally{"a": 1})
-	if a := outcome(t, refused); !errors.Is(a.err, errRejected) { // it stands behind the one that made it so again
-		t.Errorf("got %v, want the refusal", a.err)
+	if a := outcome(t, rejected); !errors.Is(a.err, errRejected) { // it follows the change that set the counter to 1 again
+		t.Errorf("got %v, want the rejection", a.err)
 	}
 	wantDoc(t, view(t, a, key), tally{"a": 1})
 }
@@ -143,14 +143,14 @@ func noOpRevision(t *testing.T, p *bucketFixture, key string) {
 	a, b := newStore(p.replicas[0]), newStore(p.replicas[1])
 	update(t, a, key, store.Origin{}, set("a", 1))
 	second := update(t, b, key, store.Origin{}, set("b", 1))
-	r := update(t, a, key, store.Origin{}, set("a", 1)) // so at both, but the guess's revision is not the last
+	r := update(t, a, key, store.Origin{}, set("a", 1)) // a no-op on both revisions, but the cached one is stale
 	if r.Changed || r.Revision != second.Revision {
 		t.Errorf("got changed %t at %d, want unchanged at %d", r.Changed, r.Revision, second.Revision)
 	}
 	wantDoc(t, r, tally{"a": 1, "b": 1})
 }
 
-func handPutSeen(t *testing.T, p *bucketFixture, key string) {
+func manualPutSeen(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	update(t, s, key, store.Origin{}, set("a", 1))
 	p.put(t, key, `{"a":5}`)

@@ -33,7 +33,7 @@ func conform(t *testing.T, bubble func(*testing.T, func(*testing.T)), newFixture
 }
 
 var plainCases = conformance{
-	"FirstChangeMakesTheRecord":    firstChange,
+	"FirstChangeCreatesTheRecord":  firstChange,
 	"NextChangeFollowsTheFirst":    nextChange,
 	"RevisionIsAnEvent":            revisionIsAnEvent,
 	"ViewSeesWhatAnyReplicaStored": viewSees,
@@ -48,7 +48,7 @@ func firstChange(t *testing.T, p *bucketFixture, key string) {
 	}
 	r := update(t, s, key, store.Origin{}, func(d tally, rev uint64) (bool, error) {
 		if rev != 0 {
-			t.Errorf("the change was told revision %d", rev)
+			t.Errorf("the change got revision %d", rev)
 		}
 		d["a"] = 1
 		return true, nil
@@ -65,7 +65,7 @@ func nextChange(t *testing.T, p *bucketFixture, key string) {
 	first := update(t, s, key, store.Origin{}, add("a"))
 	second := update(t, s, key, store.Origin{}, func(d tally, rev uint64) (bool, error) {
 		if rev != first.Revision {
-			t.Errorf("the change was told revision %d, want %d", rev, first.Revision)
+			t.Errorf("the change got revision %d, want %d", rev, first.Revision)
 		}
 		d["b"]++
 		return true, nil
@@ -73,7 +73,7 @@ func nextChange(t *testing.T, p *bucketFixture, key string) {
 	if wantChanged(t, second, tally{"a": 1, "b": 1}) <= first.Revision {
 		t.Errorf("revision went from %d to %d", first.Revision, second.Revision)
 	}
-	wantDoc(t, first, tally{"a": 1}) // what was given away did not change
+	wantDoc(t, first, tally{"a": 1}) // an earlier result is not modified
 }
 
 func revisionIsAnEvent(t *testing.T, p *bucketFixture, key string) {
@@ -134,7 +134,7 @@ func keysAreRecords(t *testing.T, p *bucketFixture, key string) {
 	for i, k := range keys {
 		found = found || k == key
 		if !wire.ValidName(k) {
-			t.Errorf("%q is listed and is no record's key", k)
+			t.Errorf("%q is listed and is not the key of a record", k)
 		}
 		if i > 0 && keys[i-1] >= k {
 			t.Errorf("%q is listed before %q", keys[i-1], k)
@@ -146,12 +146,12 @@ func keysAreRecords(t *testing.T, p *bucketFixture, key string) {
 }
 
 func unreadable(t *testing.T, p *bucketFixture, key string) {
-	guessing, fresh := newStore(p.replicas[0]), newStore(p.replicas[1])
-	update(t, guessing, key, store.Origin{}, add("a"))
+	cached, fresh := newStore(p.replicas[0]), newStore(p.replicas[1])
+	update(t, cached, key, store.Origin{}, add("a"))
 	p.put(t, key, `{"a":`)
 	revs := history(t, p.replicas[0], key)
 	broken := revs[len(revs)-1].Revision
-	for name, s := range map[string]*store.Store[tally]{"with a guess": guessing, "without": fresh} {
+	for name, s := range map[string]*store.Store[tally]{"with a cached revision": cached, "without": fresh} {
 		t.Log(name)
 		details := []any{"bucket", testBucket.Name, "key", key, "revision", broken}
 		_, err := s.Update(within(t), key, store.Origin{}, add("a"))
@@ -161,5 +161,5 @@ func unreadable(t *testing.T, p *bucketFixture, key string) {
 	}
 	wantWrites(t, p.replicas[0], key, len(revs), 0)
 	p.put(t, key, `{"a":7}`)
-	wantChanged(t, update(t, guessing, key, store.Origin{}, add("a")), tally{"a": 8})
+	wantChanged(t, update(t, cached, key, store.Origin{}, add("a")), tally{"a": 8})
 }

@@ -33,8 +33,8 @@ func (l *logBuffer) count(substring string) int {
 	return strings.Count(l.text.String(), substring)
 }
 
-// Who starts a function with a wrong address must find that in the log, and not thousands of lines of it.
-func TestConnectSaysThatThereIsNoServer(t *testing.T) {
+// A process that cannot reach its server logs that once, and not for every attempt.
+func TestConnectLogsAnUnreachableServerOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		var log logBuffer
 		tries := 0
@@ -58,10 +58,10 @@ func TestConnectSaysThatThereIsNoServer(t *testing.T) {
 			defer mu.Unlock()
 			return tries >= 4
 		})
-		const says = `msg="cannot connect to NATS; retrying" cause="no way there"`
-		natstest.Eventually(t, limit, "it is said", func() bool { return log.count(says) > 0 })
-		if n := log.count(says); n != 1 {
-			t.Errorf("it is said %d times", n)
+		const message = `msg="cannot connect to NATS; retrying" cause="no route to host"`
+		natstest.Eventually(t, limit, "the failure is logged", func() bool { return log.count(message) > 0 })
+		if n := log.count(message); n != 1 {
+			t.Errorf("the failure is logged %d times, want once", n)
 		}
 	})
 }
@@ -71,5 +71,5 @@ type failingDialer func()
 
 func (d failingDialer) Dial(string, string) (net.Conn, error) {
 	d()
-	return nil, errors.New("no way there")
+	return nil, errors.New("no route to host")
 }

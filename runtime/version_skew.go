@@ -15,10 +15,10 @@ import (
 	"muster/wire"
 )
 
-// During a rolling upgrade, the replicas (processes) of a function (a NATS micro service) run
-// different releases. Older replicas reject or drop the fields that newer releases added to
-// requests and stored records. A request can go to any replica, so each newer replica periodically
-// pings all replicas, and warns about older ones in its log and in /readyz.
+// During a rolling upgrade, the replicas of a function run different releases. Older replicas reject
+// or drop the fields that newer releases added to requests and stored records. A request can go to
+// any replica, so each newer replica periodically pings all replicas, and warns about older ones in
+// its log and in /readyz.
 const (
 	olderPollInterval = 5 * time.Second
 	olderPollWait     = 500 * time.Millisecond // how long each poll collects replies

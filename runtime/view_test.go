@@ -17,8 +17,8 @@ import (
 // viewCases cover reads. The store validates its cache for many readers at once where it can, which
 // must never make a read stale.
 var viewCases = conformance{
-	"ViewIsNeverOlderThanWhatWasAcknowledged": neverOlder,
-	"ViewSeesHandsAtOnce":                     seesHands,
+	"ViewIncludesEveryAcknowledgedWrite": neverOlder,
+	"ViewSeesManualChangesImmediately":   seesManualChanges,
 }
 
 func neverOlder(t *testing.T, p *bucketFixture, key string) {
@@ -48,7 +48,7 @@ func neverOlder(t *testing.T, p *bucketFixture, key string) {
 	}
 }
 
-func seesHands(t *testing.T, p *bucketFixture, key string) {
+func seesManualChanges(t *testing.T, p *bucketFixture, key string) {
 	s := newStore(p.replicas[0])
 	for i := range 30 {
 		update(t, s, key, store.Origin{}, set("a", -1))
@@ -79,7 +79,7 @@ func (l *proxiedBus) awaitCachedViews(t *testing.T, key string) {
 	l.proxy.OnClientBytes(nil)
 }
 
-func TestViewWhenJetStreamGoes(t *testing.T) {
+func TestViewWhenJetStreamIsDisabled(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		l := newProxiedBus(t, node.URL(), 1)
@@ -90,11 +90,11 @@ func TestViewWhenJetStreamGoes(t *testing.T) {
 		began := time.Now()
 		_, err := l.store.View(t.Context(), "known")
 		wantError(t, err, wire.Unavailable, "reason", wire.JetStreamUnavailable)
-		wantWithin(t, began, outageLimit, "the refusal")
+		wantWithin(t, began, outageLimit, "the error")
 	})
 }
 
-// An operator purges the bucket's stream: no revision says so.
+// An operator purges the bucket's stream, which leaves no marker.
 func TestViewAfterTheStreamWasPurged(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
@@ -113,8 +113,8 @@ func TestViewAfterTheStreamWasPurged(t *testing.T) {
 	})
 }
 
-// The bucket is made anew between two looks at it.
-func TestViewOfABucketMadeAnew(t *testing.T) {
+// The bucket is recreated between two polls.
+func TestViewOfARecreatedBucket(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		js := jetStream(t, l.operator)
@@ -128,15 +128,15 @@ func TestViewOfABucketMadeAnew(t *testing.T) {
 				t.Fatal(err)
 			}
 			if r, err := l.store.View(within(t), "known"); err != nil {
-				wantError(t, err, wire.Unavailable) // that is honest, too
+				wantError(t, err, wire.Unavailable) // an error is correct too
 			} else if r.Doc["new"] != i || r.Doc["a"] != 0 {
-				t.Errorf("the new bucket holds %d, shown is %v at revision %d", i, r.Doc, r.Revision)
+				t.Errorf("the new bucket holds %d, but the view returned %v at revision %d", i, r.Doc, r.Revision)
 			}
 		}
 	})
 }
 
-// What hears of changes is taken away: nothing is confirmed by it any more, and nobody waits for long.
+// Once the feed's consumer is deleted, views stop relying on the feed, and do not wait long for it.
 func TestViewWithoutItsConsumer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
@@ -161,9 +161,9 @@ func TestViewWithoutItsConsumer(t *testing.T) {
 	})
 }
 
-// Where a key has as many revisions as the bucket keeps, each write of it removes one. That is everyday, and no reason to
-// read everything else again.
-func TestViewsAreConfirmedBesideAFullHistory(t *testing.T) {
+// Each write to a key with a full history removes one revision. That is routine, and must not
+// invalidate the cache of other keys.
+func TestViewsStayCachedWhileAFullHistoryIsWritten(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		for range 300 {
@@ -193,7 +193,7 @@ func TestViewsAreConfirmedBesideAFullHistory(t *testing.T) {
 			view(t, l.store, "read")
 		}
 		if n := reads.Load(); n > 0 {
-			t.Errorf("%d views beside as many writes of another key took %d reads", rounds, n)
+			t.Errorf("%d views interleaved with writes of another key took %d reads", rounds, n)
 		}
 		l.proxy.OnClientBytes(nil)
 	})

@@ -15,8 +15,8 @@ import (
 	"muster/wire"
 )
 
-// A record that somebody put in a bucket by hand is work like any other, whichever header it has: the worker sees it.
-func TestStatusHeaderOfARecord_IsWork(t *testing.T) {
+// A worker receives a manually written record even if it has a Status header.
+func TestStatusHeaderOfARecord_ReachesTheWorker(t *testing.T) {
 	for _, status := range []string{"100", "503", "fine"} {
 		t.Run(status, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -41,10 +41,10 @@ func TestStatusHeaderOfARecord_IsWork(t *testing.T) {
 					select {
 					case got := <-seen:
 						if got != want {
-							t.Errorf("it works on %s, not on %s", got, want)
+							t.Errorf("the worker got %s, want %s", got, want)
 						}
 					case <-time.After(limit):
-						t.Fatalf("nobody works on %s", want)
+						t.Fatalf("the worker did not get %s", want)
 					}
 				}
 				sees(fmt.Sprint("a", update(t, s, "a", store.Origin{}, set("a", 1)).Revision))

@@ -8,9 +8,10 @@ import (
 	"muster/runtime/natstest"
 )
 
-// The server loses the last seconds of its buckets, and goes on. What they hold now is seen by all who remember what they held,
-// however much was written until they look: not that a key is gone which is there, nor what is there no more.
-func TestBucketThatLostItsEnd(t *testing.T) {
+// The server loses its latest writes and continues. Mirrors and followers go back to the bucket's
+// contents, however many writes happened before they reconnect. They report neither an existing key
+// as absent nor a lost value as current.
+func TestWatchersRecoverFromLostWrites(t *testing.T) {
 	for _, writes := range []int{0, 1, 2, 9} {
 		t.Run(fmt.Sprintf("%d writes since", writes), func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -20,7 +21,7 @@ func TestBucketThatLostItsEnd(t *testing.T) {
 				m.put(t, "untouched", "1")
 				m.put(t, "changed", "before")
 				m.awaitValue(t, soon, "changed", "before")
-				back := n.Keep()
+				restore := n.Keep()
 				m.put(t, "changed", "lost")
 				m.put(t, "lost", "1")
 				f := follow(t, l.bus, "changed", nil)
@@ -28,7 +29,7 @@ func TestBucketThatLostItsEnd(t *testing.T) {
 				m.awaitValue(t, soon, "lost", "1")
 				l.proxy.Cut()
 				m.awaitStale(t, soon)
-				back(nil)
+				restore(nil)
 				for i := range writes {
 					m.put(t, "other", fmt.Sprint(i))
 				}
@@ -38,7 +39,7 @@ func TestBucketThatLostItsEnd(t *testing.T) {
 				m.awaitFresh(t, limit)
 				for key, want := range map[string]string{"untouched": "1", "changed": "before", "lost": ""} {
 					if got := text(m.Mirror, key); got != want {
-						t.Errorf("%s is seen to be %q, the bucket holds %q", key, got, want)
+						t.Errorf("the mirror has %s = %q, the bucket holds %q", key, got, want)
 					}
 				}
 				if writes > 0 {
@@ -46,11 +47,11 @@ func TestBucketThatLostItsEnd(t *testing.T) {
 				}
 				stop()
 				stopLost()
-				patience := 5 * time.Second
-				if writes == 0 && natstest.Copies(n.URL(), 1) > 1 { // nothing tells that from a server that lags behind
-					patience = time.Minute
+				timeout := 5 * time.Second
+				if writes == 0 && natstest.Copies(n.URL(), 1) > 1 { // indistinguishable from a lagging server
+					timeout = time.Minute
 				}
-				f.awaitValue(t, patience, "before")
+				f.awaitValue(t, timeout, "before")
 			})
 		})
 	}

@@ -18,7 +18,7 @@ import (
 	"muster/wire"
 )
 
-// A bucket is sent as a whole, faster than it is read.
+// The server sends the whole bucket faster than the mirror decodes it.
 func TestMirrorOfALargeBucket(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
@@ -46,15 +46,15 @@ func TestMirrorOfALargeBucket(t *testing.T) {
 		wg.Go(func() { m.Run(ctx) })
 		defer wg.Wait()
 		defer cancel()
-		natstest.Eventually(t, limit, "the mirror is sure", func() bool { return !isStale(m) })
+		natstest.Eventually(t, limit, "the mirror is up to date", func() bool { return !isStale(m) })
 		if n := len(m.Groups()); n != keys {
-			t.Errorf("it sees %d keys of %d", n, keys)
+			t.Errorf("the mirror has %d keys of %d", n, keys)
 		}
 	})
 }
 
-// A consumer on a server that lags behind gives signs of life, but they say how far it has come.
-func TestMirrorKnowsThatItLagsBehind(t *testing.T) {
+// A consumer on a lagging server still sends heartbeats, but their sequence reveals the lag.
+func TestMirrorDetectsALaggingConsumer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		m := newMirror(t, l, false)
@@ -65,28 +65,28 @@ func TestMirrorKnowsThatItLagsBehind(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var of *jetstream.ConsumerInfo
+		var consumer *jetstream.ConsumerInfo
 		for c := range stream.ListConsumers(within(t)).Info() {
 			if strings.HasPrefix(c.Name, "mirror-") {
-				of = c
+				consumer = c
 			}
 		}
-		if of == nil {
+		if consumer == nil {
 			t.Fatal("the mirror has no consumer")
 		}
 		// With a new consumer the mirror would be verified again before the test can observe the lag.
 		l.proxy.HoldToClient(func(b []byte) bool { return bytes.Contains(b, []byte("consumer_create_response")) })
-		if err := stream.DeleteConsumer(within(t), of.Name); err != nil {
+		if err := stream.DeleteConsumer(within(t), consumer.Name); err != nil {
 			t.Fatal(err)
 		}
 		behind := make(chan struct{})
 		var wg sync.WaitGroup
-		wg.Go(func() { // in its place a server speaks that hears nothing new
-			sign := &nats.Msg{Subject: of.Config.DeliverSubject, Header: nats.Header{
-				"Status": {"100"}, wire.HeaderLastConsumer: {fmt.Sprint(of.Delivered.Consumer)}, wire.HeaderLastStream: {fmt.Sprint(of.Delivered.Stream)},
+		wg.Go(func() { // simulates a server that receives no new revisions
+			heartbeat := &nats.Msg{Subject: consumer.Config.DeliverSubject, Header: nats.Header{
+				"Status": {"100"}, wire.HeaderLastConsumer: {fmt.Sprint(consumer.Delivered.Consumer)}, wire.HeaderLastStream: {fmt.Sprint(consumer.Delivered.Stream)},
 			}}
 			for {
-				if err := l.operator.PublishMsg(sign); err != nil {
+				if err := l.operator.PublishMsg(heartbeat); err != nil {
 					t.Error(err)
 				}
 				select {
@@ -99,13 +99,13 @@ func TestMirrorKnowsThatItLagsBehind(t *testing.T) {
 		m.put(t, "key", "new")
 		changed := time.Now()
 		var since time.Time
-		natstest.Eventually(t, soon, "the mirror knows that it lags behind", func() bool {
+		natstest.Eventually(t, soon, "the mirror reports the lag", func() bool {
 			var why error
 			since, why = m.Stale(time.Now())
 			return strings.Contains(fmt.Sprint(why), "lags behind")
 		})
 		if since.After(changed.Add(time.Second)) {
-			t.Errorf("unsure since %v after the change", since.Sub(changed))
+			t.Errorf("stale since %v after the change", since.Sub(changed))
 		}
 		l.proxy.HoldToClient(nil)
 		close(behind)
