@@ -45,7 +45,7 @@ const maxInlineBody = 4 << 10
 // messages. That requires a small body and a "hot" op, whose handler never blocks.
 func (x *exchange) runsInline() bool { return x.op.Hot() && len(x.in.Data) <= maxInlineBody }
 
-// serve runs the handler and converts a panic into an error (store.Try). Even if the handler never
+// serve runs the handler and converts a panic into an error. Even if the handler never
 // returns, the service's deadline tracker calls timeOut before the caller's deadline.
 func (x *exchange) serve() {
 	if err := store.Try(x.handle); err != nil {

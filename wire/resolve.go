@@ -123,9 +123,9 @@ const (
 	ClaimIfFree   = "if_free"   // the request fails with [LeaseExpired]
 )
 
-// Announce is the request body of resolve.announce. A hive (managed host) sends it to create, renew
-// or end the lease of one of its agents (workloads). It needs no lease token, and never replaces
-// another process's registration under the same backend name.
+// Announce is the request body of resolve.announce. A hive sends it to create, renew or end the
+// lease of one of its agents. It needs no lease token, and never replaces another process's
+// registration under the same backend name.
 type Announce struct {
 	Address string   `json:"address,omitempty"` // "host:port"
 	TTL     LeaseTTL `json:"ttl,omitempty"`     // default "30s"

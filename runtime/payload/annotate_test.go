@@ -6,9 +6,9 @@ import (
 	"muster/wire"
 )
 
-func TestPointed_SaysWhereAValueStandsAndWhatCannotBeSeenInIt(t *testing.T) {
+func TestPointed_AddsThePositionAndAHint(t *testing.T) {
 	const body = "{\n  \"agents\": {\"a\": {\"state\": \"up\"}, \"b\": {\"state\": \"up\u00a0\"}},\n  \"ports\": [{\"port\": \" x\"}, [\"é\"], 7]\n}"
-	for field, says := range map[string]string{
+	for field, want := range map[string]string{
 		"agents.a.state": "no (line 2, column 29)",
 		"agents.b.state": "no; the value begins or ends with whitespace (line 2, column 51)",
 		"agents":         "no (line 2, column 13)",
@@ -21,13 +21,13 @@ func TestPointed_SaysWhereAValueStandsAndWhatCannotBeSeenInIt(t *testing.T) {
 		"":               "no",
 	} {
 		given := wire.Invalid(field, "no")
-		if e := Pointed(given, []byte(body)); e.Message != says || given.Message != "no" || e.Code != wire.InvalidRequest {
-			t.Errorf("%s: %q, want %q", field, e.Message, says)
+		if e := Pointed(given, []byte(body)); e.Message != want || given.Message != "no" || e.Code != wire.InvalidRequest {
+			t.Errorf("%s: %q, want %q", field, e.Message, want)
 		}
 	}
-	for body, says := range map[string]string{`{"state":"ｕｐ"}`: "no; the value contains a non-ASCII character", `{"state":"banana"}`: "no", "": "no", "[": "no"} {
-		if e := Pointed(wire.Invalid("state", "no"), []byte(body)); e.Message != says {
-			t.Errorf("%s: %q, want %q", body, e.Message, says)
+	for body, want := range map[string]string{`{"state":"ｕｐ"}`: "no; the value contains a non-ASCII character", `{"state":"banana"}`: "no", "": "no", "[": "no"} {
+		if e := Pointed(wire.Invalid("state", "no"), []byte(body)); e.Message != want {
+			t.Errorf("%s: %q, want %q", body, e.Message, want)
 		}
 	}
 }

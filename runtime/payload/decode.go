@@ -69,7 +69,7 @@ func Explain(err error, text []byte, skipped int, bodyType reflect.Type) *wire.E
 		}
 		syntaxErr := newSyntaxError(text, e, skipped)
 		where := "byte " + strconv.Itoa(syntaxErr.offset)
-		if HasLines(text) { // several lines: give a line and column instead
+		if HasLines(text) { // give a line and column instead
 			where = formatPosition(text, syntaxErr.offset)
 		}
 		return wire.Invalid(field, "the body is not valid JSON, at %s: %v", where, syntaxErr)

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// A path that is too long is cut between characters: half of one would make an error that cannot be encoded, and so the
-// refusal of a bad request a fault of ours.
-func TestDecode_LongFieldIsCutBetweenCharacters(t *testing.T) {
+// An overlong path is truncated at a character boundary. A split character would make the error
+// impossible to encode, and so turn an invalid request into an internal error.
+func TestDecode_LongFieldIsTruncatedAtACharacterBoundary(t *testing.T) {
 	for shift := range 4 {
 		for _, char := range []string{"é", "€", "😀"} {
 			name := strings.Repeat("a", 190+shift) + strings.Repeat(char, 50)

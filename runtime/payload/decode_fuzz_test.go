@@ -12,8 +12,9 @@ import (
 	"muster/wire"
 )
 
-// FuzzDecode holds the decoder against a reader written from the contract on top of the standard library's tokens: both
-// must take the same bodies and read the same values from them, and every refusal must be fit to be sent.
+// FuzzDecode compares the decoder with an oracle that implements the contract on the standard
+// library's tokenizer. Both must accept the same bodies and decode the same values, and every error
+// must be valid as a reply.
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte(`{"agents":{"a":{"state":"up"},"b":{"state":"paused"}},"dry_run":true,"if_revision":9007199254740993}`))
 	f.Add([]byte(`{"state":"up","limit":-7,"ports":[{"port":"qsfp0","addresses":["::1",null],"vlan_id":4094},null]}`))
@@ -54,14 +55,14 @@ func checkRoundTrip(t *testing.T, v sample) {
 		t.Fatalf("decode %s: %v", b, err)
 	}
 	if b2, err := Encode(nil, back); err != nil || !bytes.Equal(b, b2) {
-		t.Fatalf("%s comes back as %s, %v", b, b2, err)
+		t.Fatalf("%s round-trips to %s, %v", b, b2, err)
 	}
 }
 
 // checkSendable checks that err is an InvalidRequest error that is small and valid enough to send
 // as a reply.
 func checkSendable(t *testing.T, err error) {
-	e, ok := err.(*wire.Error) //nolint:errorlint // it must be one itself, not wrap one
+	e, ok := err.(*wire.Error) //nolint:errorlint // a wrapped error must fail the test
 	if !ok || e.Code != wire.InvalidRequest {
 		t.Fatalf("%v, want InvalidRequest", err)
 	}
@@ -169,7 +170,8 @@ func (oracle) must(ok bool) {
 	}
 }
 
-// value reads one value from tokens: nil, bool, string, json.Number, []any or map[string]any without duplicates.
+// value reads one value from tokens: nil, bool, string, json.Number, []any or map[string]any without
+// duplicates.
 func (x oracle) value(dec *json.Decoder) any {
 	token, err := dec.Token()
 	x.must(err == nil)
@@ -267,7 +269,7 @@ func (x oracle) pairedSurrogates(body []byte) bool {
 			}
 			i += 6
 		}
-		i++ // over the character that is escaped
+		i++ // skips the escaped character
 	}
 	return true
 }

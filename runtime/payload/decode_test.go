@@ -28,28 +28,28 @@ type samplePort struct {
 	VLAN      *uint16  `json:"vlan_id,omitempty"`
 }
 
-func TestDecode_Takes(t *testing.T) {
+func TestDecode_Accepts(t *testing.T) {
 	for name, c := range map[string]struct {
 		body string
 		want sample
 	}{
-		"empty is {}":                       {"", sample{}},
-		"spaces are {}":                     {" \r\n\t ", sample{}},
-		"no members":                        {"{}", sample{}},
-		"spaces around":                     {"\n\t {\"state\" : \"up\"}\r\n", sample{State: "up"}},
-		"null is a missing member":          {`{"state":null,"if_revision":null,"limit":null,"dry_run":null,"agents":null,"ports":null}`, sample{}},
-		"null for an agent":                 {`{"agents":{"a":null}}`, sample{Agents: map[string]*wire.Agent{"a": nil}}},
-		"null within an agent":              {`{"agents":{"a":{"state":null}}}`, sample{Agents: map[string]*wire.Agent{"a": {}}}},
-		"escapes":                           {`{"st\u0061te":"\u0075p"}`, sample{State: "up"}},
-		"a surrogate pair":                  {`{"state":"\ud83d\ude00"}`, sample{State: "😀"}},
-		"zero is not missing":               {`{"if_revision":0}`, sample{IfRevision: new(uint64(0))}},
-		"an integer no float64 can hold":    {`{"if_revision":9007199254740993}`, sample{IfRevision: new(uint64(9007199254740993))}},
-		"the greatest unsigned":             {`{"if_revision":18446744073709551615}`, sample{IfRevision: new(uint64(18446744073709551615))}},
-		"a negative one where it may be":    {`{"limit":-1}`, sample{Limit: -1}},
-		"arrays":                            {`{"ports":[{"port":"qsfp0","addresses":["::1"]},{}]}`, sample{Ports: []samplePort{{Port: "qsfp0", Addresses: []string{"::1"}}, {}}}},
-		"agents that differ in case only":   {`{"agents":{"a":{"state":"up"},"A":{"state":"up"}}}`, sample{Agents: map[string]*wire.Agent{"a": {State: "up"}, "A": {State: "up"}}}},
-		"the same member in two places":     {`{"agents":{"a":{"state":"up"},"b":{"state":"up"}},"state":"up"}`, sample{State: "up", Agents: map[string]*wire.Agent{"a": {State: "up"}, "b": {State: "up"}}}},
-		"a state no handler would let pass": {`{"state":"banana"}`, sample{State: "banana"}},
+		"empty is {}":                     {"", sample{}},
+		"spaces are {}":                   {" \r\n\t ", sample{}},
+		"no fields":                       {"{}", sample{}},
+		"spaces around":                   {"\n\t {\"state\" : \"up\"}\r\n", sample{State: "up"}},
+		"null is a missing field":         {`{"state":null,"if_revision":null,"limit":null,"dry_run":null,"agents":null,"ports":null}`, sample{}},
+		"null for an agent":               {`{"agents":{"a":null}}`, sample{Agents: map[string]*wire.Agent{"a": nil}}},
+		"null within an agent":            {`{"agents":{"a":{"state":null}}}`, sample{Agents: map[string]*wire.Agent{"a": {}}}},
+		"escapes":                         {`{"st\u0061te":"\u0075p"}`, sample{State: "up"}},
+		"a surrogate pair":                {`{"state":"\ud83d\ude00"}`, sample{State: "😀"}},
+		"zero is not missing":             {`{"if_revision":0}`, sample{IfRevision: new(uint64(0))}},
+		"an integer no float64 can hold":  {`{"if_revision":9007199254740993}`, sample{IfRevision: new(uint64(9007199254740993))}},
+		"the largest unsigned integer":    {`{"if_revision":18446744073709551615}`, sample{IfRevision: new(uint64(18446744073709551615))}},
+		"a negative signed integer":       {`{"limit":-1}`, sample{Limit: -1}},
+		"arrays":                          {`{"ports":[{"port":"qsfp0","addresses":["::1"]},{}]}`, sample{Ports: []samplePort{{Port: "qsfp0", Addresses: []string{"::1"}}, {}}}},
+		"agents that differ in case only": {`{"agents":{"a":{"state":"up"},"A":{"state":"up"}}}`, sample{Agents: map[string]*wire.Agent{"a": {State: "up"}, "A": {State: "up"}}}},
+		"the same field in two places":    {`{"agents":{"a":{"state":"up"},"b":{"state":"up"}},"state":"up"}`, sample{State: "up", Agents: map[string]*wire.Agent{"a": {State: "up"}, "b": {State: "up"}}}},
+		"a state that handlers reject":    {`{"state":"banana"}`, sample{State: "banana"}},
 	} {
 		var got sample
 		if err := Decode([]byte(c.body), &got); err != nil {
@@ -60,16 +60,16 @@ func TestDecode_Takes(t *testing.T) {
 	}
 }
 
-func TestDecode_Refuses(t *testing.T) {
+func TestDecode_Rejects(t *testing.T) {
 	for name, c := range map[string]struct{ body, field string }{
-		"no object: null":            {"null", ""},
-		"no object: array":           {"[]", ""},
-		"no object: string":          {`"up"`, ""},
-		"no object: number":          {"7", ""},
-		"no object: true":            {"true", ""},
-		"no JSON":                    {"state: up", ""},
+		"not an object: null":        {"null", ""},
+		"not an object: array":       {"[]", ""},
+		"not an object: string":      {`"up"`, ""},
+		"not an object: number":      {"7", ""},
+		"not an object: true":        {"true", ""},
+		"not JSON":                   {"state: up", ""},
 		"half an object":             {`{"state":"up"`, ""},
-		"half a member":              {`{"state"`, "state"},
+		"half a field":               {`{"state"`, "state"},
 		"trailing comma":             {`{"state":"up",}`, ""},
 		"comment":                    {`{"state":"up"/**/}`, ""},
 		"single quotes":              {`{'state':'up'}`, ""},
@@ -112,15 +112,15 @@ func TestDecode_Refuses(t *testing.T) {
 		"number for a port":          {`{"ports":[{"port":7}]}`, "ports[0].port"},
 		"number for an address":      {`{"ports":[{"addresses":["::1",7]}]}`, "ports[0].addresses[1]"},
 		"fraction":                   {`{"if_revision":7.5}`, "if_revision"},
-		"fraction that is none":      {`{"if_revision":7.0}`, "if_revision"},
+		"zero fraction":              {`{"if_revision":7.0}`, "if_revision"},
 		"exponent":                   {`{"if_revision":1e2}`, "if_revision"},
 		"2^64":                       {`{"if_revision":18446744073709551616}`, "if_revision"},
 		"2^64 - 1 as a float":        {`{"if_revision":1.8446744073709551615e19}`, "if_revision"},
 		"1e400":                      {`{"if_revision":1e400}`, "if_revision"},
 		"negative":                   {`{"if_revision":-1}`, "if_revision"},
-		"negative nothing":           {`{"if_revision":-0}`, "if_revision"},
-		"2^63 for a signed one":      {`{"limit":9223372036854775808}`, "limit"},
-		"too great for a small one":  {`{"ports":[{"vlan_id":65536}]}`, "ports[0].vlan_id"},
+		"negative zero":              {`{"if_revision":-0}`, "if_revision"},
+		"2^63 for an int64":          {`{"limit":9223372036854775808}`, "limit"},
+		"too large for a uint16":     {`{"ports":[{"vlan_id":65536}]}`, "ports[0].vlan_id"},
 		"leading zero":               {`{"limit":007}`, ""},
 		"plus sign":                  {`{"limit":+7}`, "limit"},
 		"hexadecimal":                {`{"limit":0x7}`, ""},
@@ -171,37 +171,37 @@ func mustReject(t *testing.T, name, body string) *wire.Error {
 	return e
 }
 
-// 10,000 brackets where a string belongs: the path that the decoder was on is cut, not repeated.
-func TestDecode_DeepNestingGetsAShortAnswer(t *testing.T) {
+// The error's field path stays short, even with 10,000 brackets in place of a string.
+func TestDecode_DeepNestingGetsAShortError(t *testing.T) {
 	e := mustReject(t, "deep", `{"state":`+strings.Repeat("[", 10000))
 	if field, _ := e.Details["field"].(string); !strings.HasPrefix(field, "state") || len(field) > 256 {
 		t.Errorf("details.field has %d bytes and begins with %.20q", len(field), field)
 	}
 }
 
-func TestDecode_SaysWhatIsWrong(t *testing.T) {
-	for name, c := range map[string]struct{ body, says string }{
-		"a byte order mark by its name": {"\uFEFF{}", "byte order mark"},
-		"that an object is wanted":      {"[]", "JSON object"},
-		"the members there are":         {`{"stat":"up"}`, "state, if_revision, limit, dry_run, agents, ports"},
-		"the members of the agent":      {`{"agents":{"a":{"stat":1}}}`, "valid fields: state"},
-		"that a member is there twice":  {`{"state":"up","state":"up"}`, "state appears twice"},
-		"the type it wants":             {`{"agents":{"a":{"state":1}}}`, "agents.a.state must be a string"},
-		"integers":                      {`{"limit":"x"}`, "limit must be an integer"},
-		"unsigned integers":             {`{"if_revision":-1}`, "if_revision must be an unsigned integer"},
-		"booleans":                      {`{"dry_run":1}`, "dry_run must be true or false"},
-		"arrays":                        {`{"ports":1}`, "ports must be an array"},
-		"objects":                       {`{"agents":1}`, "agents must be an object"},
-		"where JSON ends":               {`{"state":"up"`, "not valid JSON, at byte 13"},
+func TestDecode_DescribesTheProblem(t *testing.T) {
+	for name, c := range map[string]struct{ body, want string }{
+		"byte order mark":          {"\uFEFF{}", "byte order mark"},
+		"not an object":            {"[]", "JSON object"},
+		"valid fields":             {`{"stat":"up"}`, "state, if_revision, limit, dry_run, agents, ports"},
+		"valid fields of an agent": {`{"agents":{"a":{"stat":1}}}`, "valid fields: state"},
+		"duplicate field":          {`{"state":"up","state":"up"}`, "state appears twice"},
+		"strings":                  {`{"agents":{"a":{"state":1}}}`, "agents.a.state must be a string"},
+		"integers":                 {`{"limit":"x"}`, "limit must be an integer"},
+		"unsigned integers":        {`{"if_revision":-1}`, "if_revision must be an unsigned integer"},
+		"booleans":                 {`{"dry_run":1}`, "dry_run must be true or false"},
+		"arrays":                   {`{"ports":1}`, "ports must be an array"},
+		"objects":                  {`{"agents":1}`, "agents must be an object"},
+		"truncated JSON":           {`{"state":"up"`, "not valid JSON, at byte 13"},
 	} {
-		if e := mustReject(t, name, c.body); e != nil && !strings.Contains(e.Message, c.says) {
-			t.Errorf("%s: message %q, want %q in it", name, e.Message, c.says)
+		if e := mustReject(t, name, c.body); e != nil && !strings.Contains(e.Message, c.want) {
+			t.Errorf("%s: message %q, want %q in it", name, e.Message, c.want)
 		}
 	}
 }
 
-// What a value held is nobody's business; names of members may be told, in ASCII.
-func TestDecode_NeverRepeatsAValue(t *testing.T) {
+// An error never quotes a value, which may be a secret. It may quote field names, in printable ASCII.
+func TestDecode_NeverQuotesAValue(t *testing.T) {
 	const secret = "hunter2"
 	for _, body := range []string{
 		`{"state":{"` + secret + `":1}}`, `{"if_revision":"` + secret + `"}`, `{"agents":"` + secret + `"}`,

@@ -6,20 +6,20 @@ import (
 	"muster/wire"
 )
 
-func TestDecode_AnEmptyTextIsRefusedWhereItMeansNothing(t *testing.T) {
+func TestDecode_RejectsEmptyOptionalStrings(t *testing.T) {
 	for _, c := range []struct {
 		into  any
 		body  string
-		field string // "" for a body that is taken
+		field string // "" if the body is valid
 	}{
 		{new(wire.Register), `{"address":"h1:80","ttl":""}`, "ttl"},
 		{new(wire.Register), `{"lease":"","address":"h1:80"}`, "lease"},
 		{new(wire.Register), `{"address":"h1:80","ttl":null}`, ""},
 		{new(wire.Lookup), `{"max_age" : "" }`, "max_age"},
-		{new(wire.Lookup), `{"max_age":"\u0020"}`, ""}, // its op says what that must be
+		{new(wire.Lookup), `{"max_age":"\u0020"}`, ""}, // the handler validates it
 		{new(wire.Set), `{"state":"up","reply":""}`, "reply"},
 		{new(wire.Set), `{"state":""}`, "state"},
-		{new(wire.Register), `{"address":""}`, ""}, // it is required, and the op says what it must be
+		{new(wire.Register), `{"address":""}`, ""}, // the handler validates required fields
 		{new(wire.Apply), `{"agents":{"a":{"state":"up"},"":{"state":"up"}},"dry_run":true,"reply":""}`, "reply"},
 		{new(wire.Page), `{"after":"","limit":1}`, ""},
 		{new(wire.JoinRequest), `{"trust_quorum_peers":[{"part_number":""}],"rack_network_config":{"bgp":[{"shaper":"","checker":""}]}}`, ""},
@@ -35,7 +35,7 @@ func TestDecode_AnEmptyTextIsRefusedWhereItMeansNothing(t *testing.T) {
 			continue
 		}
 		if e := wire.AsError(err); err == nil || e.Code != wire.InvalidRequest || e.Details["field"] != c.field {
-			t.Errorf("%s: %v, want a refusal of %s", c.body, err, c.field)
+			t.Errorf("%s: %v, want an error for %s", c.body, err, c.field)
 		}
 	}
 }

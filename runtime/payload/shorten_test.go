@@ -27,16 +27,16 @@ func TestShorten(t *testing.T) {
 		want  []string
 		left  int
 	}{
-		"fits":                        {[]string{"a long text", ""}, 0, []string{"a long text", ""}, 0},
-		"fits easily":                 {[]string{"a long text", ""}, -5, []string{"a long text", ""}, 0},
-		"one is cut":                  {[]string{"a long text"}, 1, []string{"a long …"}, 0},
-		"the longest is cut":          {[]string{"short", "", "a longer text"}, 3, []string{"short", "", "a longe…"}, 0},
-		"all to the same length":      {[]string{"0123456789", "0123456789abcdef", "01"}, 12, []string{"0123…", "0123…", "01"}, 0},
-		"no half characters":          {[]string{"ééééé"}, 2, []string{"éé…"}, 0},
-		"escapes are not cut in two":  {[]string{"\x01\x02\x03"}, 5, []string{"\x01…"}, 0},
-		"too little room for a mark":  {[]string{"exit", "exit"}, 4, []string{"ex", "ex"}, 0},
-		"room for nothing":            {[]string{"exit", "no"}, 6, []string{"", ""}, 0},
-		"too large without any texts": {[]string{"exit", "no"}, 9, []string{"", ""}, 3},
+		"fits":                            {[]string{"a long text", ""}, 0, []string{"a long text", ""}, 0},
+		"fits easily":                     {[]string{"a long text", ""}, -5, []string{"a long text", ""}, 0},
+		"one is cut":                      {[]string{"a long text"}, 1, []string{"a long …"}, 0},
+		"the longest is cut":              {[]string{"short", "", "a longer text"}, 3, []string{"short", "", "a longe…"}, 0},
+		"all to the same length":          {[]string{"0123456789", "0123456789abcdef", "01"}, 12, []string{"0123…", "0123…", "01"}, 0},
+		"no half characters":              {[]string{"ééééé"}, 2, []string{"éé…"}, 0},
+		"escapes are not cut in two":      {[]string{"\x01\x02\x03"}, 5, []string{"\x01…"}, 0},
+		"too little room for an ellipsis": {[]string{"exit", "exit"}, 4, []string{"ex", "ex"}, 0},
+		"room for nothing":                {[]string{"exit", "no"}, 6, []string{"", ""}, 0},
+		"too large without any texts":     {[]string{"exit", "no"}, 9, []string{"", ""}, 3},
 	} {
 		lines := map[int]textLine{}
 		for i, s := range c.texts {
@@ -55,8 +55,8 @@ func TestShorten(t *testing.T) {
 	}
 }
 
-// Whatever the texts: the message is never above its limit if it can fit at all, all lines stay, what fits is untouched, and
-// nobody's text is cut to less than another's that was cut.
+// For any texts, the message ends up within its limit if that is possible, and keeps all its lines.
+// A message that fits is unchanged. The longest texts are truncated to a common length.
 func TestShorten_Property(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		texts := rapid.OneOf(rapid.String(), rapid.StringN(0, 300, -1), rapid.StringOf(rapid.SampledFrom([]rune("a\"\\\n\x00\x1f\x7f<é€😀\u2028\ufffd"))))
@@ -72,7 +72,7 @@ func TestShorten_Property(t *testing.T) {
 			t.Fatalf("%v fits, and became %v", before, lines)
 		}
 		if now := messageSize(t, lines); now > limit+left || left > 0 && now != limit+left {
-			t.Fatalf("%d bytes for a limit of %d, said to be %d over: %v", now, limit, left, lines)
+			t.Fatalf("%d bytes for a limit of %d, with a reported excess of %d: %v", now, limit, left, lines)
 		}
 		cut, kept := 1<<20, 0
 		for name, was := range before {
@@ -86,8 +86,8 @@ func TestShorten_Property(t *testing.T) {
 			}
 			kept = max(kept, quotedSize(is.Text))
 		}
-		if kept-cut > len(`\u0000`) { // a character, and the mark
-			t.Fatalf("one is cut to %d bytes, another has %d: %v", cut, kept, lines)
+		if kept-cut > len(`\u0000`) { // at most one escaped character
+			t.Fatalf("one text is truncated to %d bytes, but another keeps %d: %v", cut, kept, lines)
 		}
 		if len(lines) != len(before) {
 			t.Fatalf("%d lines became %d", len(before), len(lines))

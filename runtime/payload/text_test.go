@@ -30,19 +30,19 @@ func swapBytes(s string) string {
 	return string(b)
 }
 
-func TestBody_TakesATextHoweverItWasSaved(t *testing.T) {
+func TestFromText_AcceptsCommonEncodings(t *testing.T) {
 	const text = "{\n  \"state\": \"up\",\n  \"why\": \"Wärme 😀 “so”\u00a0\"\n}\n"
 	for how, saved := range map[string]string{
-		"as it is":                       text,
-		"with a byte order mark":         "\uFEFF" + text,
-		"in UTF-16":                      utf16LE("\uFEFF" + text),
-		"in UTF-16, high bytes first":    swapBytes(utf16LE("\uFEFF" + text)),
-		"in UTF-16 without a mark":       utf16LE(text),
-		"in that, high bytes first":      swapBytes(utf16LE(text)),
-		"with other members of the body": strings.Replace(text, `"why"`, `"state"`, 1), // a repeated one is the function's to refuse
+		"in UTF-8":                   text,
+		"with a byte order mark":     "\uFEFF" + text,
+		"in UTF-16":                  utf16LE("\uFEFF" + text),
+		"in UTF-16BE":                swapBytes(utf16LE("\uFEFF" + text)),
+		"in UTF-16 without a mark":   utf16LE(text),
+		"in UTF-16BE without a mark": swapBytes(utf16LE(text)),
+		"with a duplicate field":     strings.Replace(text, `"why"`, `"state"`, 1), // the function rejects that later
 	} {
 		want := text
-		if how == "with other members of the body" {
+		if how == "with a duplicate field" {
 			want = saved
 		}
 		if body, err := FromText([]byte(saved)); err != nil || string(body) != want {
@@ -55,15 +55,15 @@ func TestBody_TakesATextHoweverItWasSaved(t *testing.T) {
 			t.Errorf("lines that end with %q: %q, %v", line, body, err)
 		}
 	}
-	for _, nothing := range []string{"", " \r\n", "\uFEFF", "\xff\xfe"} {
-		if body, err := FromText([]byte(nothing)); err != nil || len(body) > 0 {
-			t.Errorf("%q: %q, %v, want an empty body", nothing, body, err)
+	for _, blank := range []string{"", " \r\n", "\uFEFF", "\xff\xfe"} {
+		if body, err := FromText([]byte(blank)); err != nil || len(body) > 0 {
+			t.Errorf("%q: %q, %v, want an empty body", blank, body, err)
 		}
 	}
 }
 
-func TestBody_SaysWhatStandsWhere(t *testing.T) {
-	for text, says := range map[string]string{
+func TestFromText_LocatesAndDescribesErrors(t *testing.T) {
+	for text, want := range map[string]string{
 		"{\n  \"a\": 1,\n}":              "line 2, column 9: a trailing comma before the } at line 3, column 1; delete the comma",
 		"{\"a\": [1, 2,]}":               "line 1, column 12: a trailing comma before the ] at line 1, column 13; delete the comma",
 		"{\r\n\"a\": 1,\r\n,\"b\": 2}":   "line 3, column 1: a comma with no value before it",
@@ -122,13 +122,13 @@ func TestBody_SaysWhatStandsWhere(t *testing.T) {
 		"\xff\xfe{\x00\x3d\xd8}\x00":     "line 1, column 2: an unpaired UTF-16 surrogate",
 		strings.Repeat(" ", MaxText+1):   "the text is larger than 1048576 bytes; the limit for a request is 262144",
 	} {
-		if body, err := FromText([]byte(text)); err == nil || err.Error() != says {
-			t.Errorf("%.60q: %q\n got %v\nwant %s", text, body, err, says)
+		if body, err := FromText([]byte(text)); err == nil || err.Error() != want {
+			t.Errorf("%.60q: %q\n got %v\nwant %s", text, body, err, want)
 		}
 	}
 }
 
-// FuzzBody reads whatever is in a file: it gives a JSON object, or says in a short printable line why there is none.
+// FuzzBody checks that FromText returns either a JSON object or a short, printable error.
 func FuzzBody(f *testing.F) {
 	f.Add([]byte("{\n  \"agents\": {\"a\": {\"state\": \"up\"}}, // one\n}"))
 	f.Add([]byte(utf16LE("\uFEFF{\"a\": [1, 2,], \"b\": '\\x'}")))
@@ -137,7 +137,7 @@ func FuzzBody(f *testing.F) {
 		body, err := FromText(text)
 		if err == nil {
 			if len(body) > 0 && (!jsontext.Value(body).IsValid(jsontext.AllowDuplicateNames(true)) || bytes.TrimLeft(body, whitespace)[0] != '{') {
-				t.Fatalf("taken for a body: %q", body)
+				t.Fatalf("accepted an invalid body: %q", body)
 			}
 			return
 		}
@@ -149,9 +149,9 @@ func FuzzBody(f *testing.F) {
 				t.Fatalf("not printable ASCII: %q", err)
 			}
 		}
-		refused := Decode(text, new(sample))
-		if name := textfile.Encoding(text); refused == nil && name == "" {
-			t.Fatalf("the function would take it: %v", err)
+		decodeErr := Decode(text, new(sample))
+		if name := textfile.Encoding(text); decodeErr == nil && name == "" {
+			t.Fatalf("rejected a body that Decode accepts: %v", err)
 		}
 	})
 }

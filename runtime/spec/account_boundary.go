@@ -7,9 +7,9 @@ import (
 	"muster/wire"
 )
 
-// AccountBoundary lists the subjects that cross the boundary between Muster's two NATS accounts. The inside
-// account has JetStream and Muster's own services, which trust each other. The outside account has
-// all other users, and imports these subjects.
+// AccountBoundary lists the subjects that cross the boundary between Muster's two NATS accounts. The
+// inside account has JetStream and Muster's own functions, which trust each other. The outside
+// account has all other users, and imports these subjects.
 //
 // The boundary exists because NATS sends a reply to any subject that the caller names, regardless
 // of the caller's permissions. Across accounts, that subject is in the caller's own account, which
@@ -21,11 +21,11 @@ import (
 // restricted to the outside account, for all requests with a single reply, and each import selects
 // some of its subjects.
 //
-// Consumer pulls and service pings have several replies, and need separate exports, so their
-// replies can re-enter. If the reply subject matches an import with a wildcard, the server forwards
-// the reply under its own internal reply subject, where it is dropped. One gap remains: an import
+// Consumer pulls and service pings have several replies, and need separate exports, so their replies
+// can re-enter. If the reply subject matches an import with a wildcard, the server forwards the
+// reply under its own internal reply subject, where it is dropped. One gap remains: an import
 // without a wildcard delivers the reply as a request. A request on any such import must therefore be
-// harmless if its body is a ping reply or an event (a message from Muster's stream of changes).
+// harmless if its body is a ping reply or an event.
 //
 // The inside account imports nothing. If two accounts import from each other, nats-server 2.15.2
 // reports one of them as having no JetStream while it loads their JWTs.
@@ -37,8 +37,8 @@ type AccountBoundary struct {
 	Heard []string
 }
 
-// AccountBoundaryOf derives the imports from the permissions of the users in each account. Where a role can
-// have many users, pass one Permissions value with wildcards in place of the user's name.
+// AccountBoundaryOf derives the imports from the permissions of the users in each account. Where a
+// role can have many users, pass one Permissions value with wildcards in place of the user's name.
 func AccountBoundaryOf(inside, outside []Permissions) AccountBoundary {
 	var b AccountBoundary
 	var servedOutside []string // subjects on which outside users serve requests
@@ -66,8 +66,8 @@ func AccountBoundaryOf(inside, outside []Permissions) AccountBoundary {
 	}
 	for _, p := range outside {
 		for _, s := range p.Publish {
-			// Requests between outside users, and their replies, do not cross the boundary. Replies
-			// to the inboxes of Muster's own services (wire.Functions) do.
+			// Requests between outside users, and their replies, do not cross the boundary. Replies to the
+			// inboxes of Muster's own functions do.
 			staysOutside := withinAny(s, servedOutside) || wire.IsInbox(s) && !strings.HasPrefix(s, wire.Inbox(wire.Functions)+".")
 			// The server provides APIUserInfo in every account.
 			if s != wire.APIUserInfo && !staysOutside {

@@ -6,7 +6,7 @@ import (
 )
 
 // The imports contain exactly the subjects that the users' permissions require, without overlaps.
-func TestBorderOf(t *testing.T) {
+func TestAccountBoundaryOf(t *testing.T) {
 	functions := Permissions{
 		Publish:   []string{"$KV.muster_racks.>", "muster.sled.*.*.prepare", "muster.sled.*.*.start"},
 		Subscribe: []string{"muster.declare.view.* declare", "$SRV.PING", "_INBOX.function.*.>"},
@@ -23,13 +23,13 @@ func TestBorderOf(t *testing.T) {
 		Subscribe: []string{"muster.sled.*.*.prepare sled", "muster.sled.*.*.start sled", "$SRV.PING", "_INBOX.sled.*.*.>"},
 	}
 	b := AccountBoundaryOf([]Permissions{functions}, []Permissions{hive, operator, reader, sled})
-	if want := []string{ // sleds ask each other in their own account
+	if want := []string{ // requests between sleds stay in their account
 		"$JS.API.CONSUMER.CREATE.KV_muster_wanted.*.$KV.muster_wanted.*", "$JS.API.INFO", "$KV.muster_reported.*", "$KV.muster_sleds.*.*",
 		"_INBOX.function.>", "muster.declare.>",
 	}; !slices.Equal(b.Asked, want) {
-		t.Errorf("asked %q, want %q", b.Asked, want)
+		t.Errorf("service imports %q, want %q", b.Asked, want)
 	}
 	if want := []string{"_INBOX.hive.*.>", "muster.event.>", "muster.sled.*.*.prepare", "muster.sled.*.*.start"}; !slices.Equal(b.Heard, want) {
-		t.Errorf("heard %q, want %q", b.Heard, want)
+		t.Errorf("stream imports %q, want %q", b.Heard, want)
 	}
 }

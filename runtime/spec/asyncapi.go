@@ -10,9 +10,7 @@ import (
 	"muster/wire"
 )
 
-// This file generates the AsyncAPI document that `muster asyncapi` prints. A function is one of
-// Muster's NATS micro services, and an op is one of its operations. A trigger is an asynchronous
-// request in the form of a CloudEvent, and becomes a dead letter if it fails permanently.
+// This file generates the AsyncAPI document that `muster asyncapi` prints.
 
 // schemaFormat identifies the JSON Schema dialect of the request and reply schemas.
 const schemaFormat = "application/schema+json;version=draft-2020-12"
@@ -79,7 +77,7 @@ func (d *asyncDocument) addFunction(fn *Function) {
 		}
 	}
 	for _, use := range fn.Buckets {
-		if use.Eventful() { // the function's writes to the bucket produce events
+		if use.Eventful() {
 			d.addEvent(use.Bucket)
 		}
 	}

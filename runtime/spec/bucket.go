@@ -2,9 +2,8 @@ package spec
 
 import "muster/wire"
 
-// This file lists Muster's buckets. A hive is a managed host, and a rack is a group of servers
-// called sleds. The Description strings are part of the stream configs that are stored in NATS, so
-// they must not change.
+// This file lists Muster's buckets. The Description strings are part of the stream configs that are
+// stored in NATS, so they must not change.
 
 // BucketSpec describes a JetStream key-value bucket. Package kv derives the bucket's stream config
 // from it.
@@ -21,7 +20,7 @@ type BucketSpec struct {
 	Function    string // the custom function that owns the bucket; "" for a built-in bucket
 }
 
-// Buckets of the declare service: each hive's desired state (Wanted), reported state and labels.
+// Buckets of the declare function: each hive's declaration (Wanted), report and labels.
 var (
 	Wanted = BucketSpec{
 		Name: wire.BucketWanted, Record: true, EventType: wire.EventHiveDeclared,
@@ -31,9 +30,8 @@ var (
 	Labels   = BucketSpec{Name: wire.BucketLabels, Record: true, Description: "labels by which hives are selected; key: hive"}
 )
 
-// Buckets of the join service, which adds racks to the cluster: each rack's progress, the numbered
-// versions (generations) of its network config, and the sleds' periodic announcements of
-// themselves.
+// Buckets of the join function: each rack's progress, the generations of its network config, and the
+// sleds' periodic announcements of themselves.
 var (
 	Racks = BucketSpec{
 		Name: wire.BucketRacks, Record: true, EventType: wire.EventRackChanged,
@@ -46,10 +44,9 @@ var (
 	Sleds = BucketSpec{Name: wire.BucketSleds, Names: 2, Description: "sleds that answer, gone after 30 s of silence; key: part.serial"}
 )
 
-// Buckets of the resolve service, which provides service discovery for users' services. Services
-// holds each such service's definition ("source") and last known backends (addresses). Backends
-// holds the leases of registered backends. Resolved holds each service's current list of backends
-// ("answer"), which one `muster serve` process ("replica") keeps refreshing.
+// Buckets of the resolve function. Services holds each service's definition ("source") and last
+// known backends. Backends holds the leases. Resolved holds each service's current list of backends
+// ("answer"), which the resolver keeps refreshing.
 var (
 	Services = BucketSpec{
 		Name: wire.BucketServices, Record: true, EventType: wire.EventResolved,
@@ -65,8 +62,7 @@ var (
 	}
 )
 
-// Rollouts is the bucket of the rollout service. It holds the progress of each rollout, which is a
-// gradual change to many hives.
+// Rollouts is the bucket that holds the progress of each rollout.
 var Rollouts = BucketSpec{Name: wire.BucketRollouts, Record: true, Description: "how far each rollout has come; key: rollout"}
 
 // Buckets of apps, and of the files and secrets that configs refer to.
@@ -79,11 +75,9 @@ var (
 // Functions is the bucket of the registry. Running custom functions keep rewriting their keys.
 var Functions = BucketSpec{Name: wire.BucketFunctions, Leases: true, Description: "latest reports of each custom function; key: function"}
 
-// eventful lists the buckets that the events stream sources. That JetStream stream offers each of
-// their writes to subscribers as a CloudEvents event.
+// eventful lists the buckets that the events stream sources.
 var eventful = []BucketSpec{Wanted, Racks, Services}
 
 // Records returns the wildcard subject that matches the bucket's regular keys, whether or not
-// b.Record is set. It excludes idempotency records (stored results of recent requests), whose keys
-// have more tokens.
+// b.Record is set. It excludes idempotency records, whose keys have more tokens.
 func (b BucketSpec) Records() string { return wire.RecordSubjects(b.Name, max(b.Names, 1)) }

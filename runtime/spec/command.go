@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Command customizes the CLI command that Muster generates for an op (an operation of one of its
-// services). The zero value gives the default command: the parameters of the op's subject are the
-// arguments, the fields of the request body are the flags, and the reply is shown as a table. The
-// settings below refer to request and reply fields by their JSON names.
+// Command customizes the CLI command that Muster generates for an op. The zero value gives the
+// default command: the parameters of the op's subject are the arguments, the fields of the request
+// body are the flags, and the reply is shown as a table. The settings below refer to request and
+// reply fields by their JSON names.
 type Command struct {
 	// Hidden omits the command, for an op that is one step of a protocol.
 	Hidden bool

@@ -5,9 +5,8 @@ import (
 	"muster/wire"
 )
 
-// This file derives the storage and the permissions of a custom function, one that a user has
-// written with package fn. Both depend only on its name and its grants, so that an admin can create
-// its user before the function exists.
+// This file derives the storage and the permissions of a custom function. Both depend only on its
+// name and its grants, so that an admin can create its user before the function exists.
 
 // Custom returns the description of a custom function without its ops.
 func Custom(name string, grants custom.Grants) Function {

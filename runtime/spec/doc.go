@@ -1,6 +1,5 @@
-// Package spec describes Muster's functions declaratively. A function is a NATS micro service with
-// a set of ops (operations). Its [Function] value lists those ops, its background workers, the KV
-// buckets that it uses and the other functions that it calls.
+// Package spec describes Muster's functions declaratively. A [Function] value lists a function's
+// ops, its background workers, the KV buckets that it uses and the other functions that it calls.
 //
 // From that value alone, this package derives request decoding ([NewOp]), JSON Schemas
 // ([SchemasOf]), the AsyncAPI document ([AsyncAPI]) and NATS permissions ([PermissionsOf]). Package

@@ -8,19 +8,17 @@ import (
 	"muster/wire"
 )
 
-// Function describes one of Muster's NATS micro services: its ops (operations) and every resource
-// that it uses. The running service, its schemas, metrics, NATS permissions and documentation are
-// all derived from this value.
+// Function describes one function: its ops and every resource that it uses. The running service, its
+// schemas, metrics, NATS permissions and documentation are all derived from this value.
 //
-// There are two kinds. A control plane function, such as declare, runs in interchangeable replicas
-// (`muster serve` processes). A per-machine function runs once on each managed machine, and has an
-// Instance.
+// There are two kinds. A control plane function, such as declare, runs in interchangeable replicas.
+// A per-machine function runs once on each managed machine, and has an Instance.
 type Function struct {
 	// Name is the second token of the function's subjects: muster.<name>.<op>.
 	Name string
-	// Instance holds the subject tokens that identify the machine of a per-machine function. They
-	// come between the name and the op, as in muster.sled.<part>.<serial>.<op> for a sled (a server
-	// in a rack). Instance is empty for a control plane function.
+	// Instance holds the subject tokens that identify the machine of a per-machine function. They come
+	// between the name and the op, as in muster.sled.<part>.<serial>.<op> for a sled. Instance is
+	// empty for a control plane function.
 	Instance    []string
 	Version     string // strict SemVer
 	Description string
@@ -49,8 +47,8 @@ type Function struct {
 	// [Use], [Key] and [Ask]) have the same flag.
 	Added bool
 
-	// Custom marks a function that a user has written with package fn. It is not trusted like the
-	// built-in ones, so the registry creates its streams and consumers.
+	// Custom marks a custom function. It is not trusted like the built-in ones, so the registry
+	// creates its streams and consumers.
 	Custom bool
 
 	// Schemas, if not nil, replaces the schemas of the ops' Go types. It is set for a function that
@@ -63,9 +61,9 @@ type Function struct {
 	// Provisions means that the function creates and reads the streams of custom functions.
 	Provisions bool
 
-	// Preferred, if not nil, is told whether this replica should do the function's background writes.
-	// That is true of the preferred writer, and of all replicas while there is none. It is called
-	// several times a second, and must not block.
+	// Preferred, if not nil, is called with whether this replica should do the function's background
+	// writes. That is true of the preferred writer, and of all replicas while there is none. It is
+	// called several times a second, and must not block.
 	Preferred func(bool)
 }
 
@@ -118,8 +116,8 @@ func (u Use) Eventful() bool {
 	return u.Writes && slices.ContainsFunc(u.Bucket.EventStream().Sources, func(b BucketSpec) bool { return b.Name == u.Bucket.Name })
 }
 
-// Triggerable reports whether the function accepts triggers, which are asynchronous requests
-// delivered through a stream. A control plane function does if one of its ops does.
+// Triggerable reports whether the function accepts triggers. A control plane function does if one of
+// its ops does.
 func (f *Function) Triggerable() bool {
 	return len(f.Instance) == 0 && slices.ContainsFunc(f.Ops, func(o Op) bool { return o.Triggerable() })
 }

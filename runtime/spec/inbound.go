@@ -20,10 +20,10 @@ const (
 	timeoutMax     = 60 * time.Second
 )
 
-// CanonicalHeaders rewrites the names of Muster's headers and of traceparent to their canonical letter case.
-// It modifies h and returns it, and does not allocate if the names are already canonical. This is
-// needed because NATS preserves case, while HTTP-style libraries send names such as "Traceparent"
-// and "muster-timeout".
+// CanonicalHeaders rewrites the names of Muster's headers and of traceparent to their canonical
+// letter case. It modifies h and returns it, and does not allocate if the names are already
+// canonical. This is needed because NATS preserves case, while HTTP-style libraries send names such
+// as "Traceparent" and "muster-timeout".
 //
 // If a header occurs in several spellings, the canonical one wins, or else the one that sorts
 // first.
@@ -67,7 +67,7 @@ func canonicalHeaderName(name string) string {
 }
 
 // Inbound is an incoming request before its body is decoded. It comes either from a NATS request or
-// from a trigger, which is an asynchronous request in the form of a CloudEvent.
+// from a trigger.
 type Inbound struct {
 	Subject string
 	Reply   string
@@ -88,10 +88,10 @@ type Inbound struct {
 	Timeout   time.Duration // set by Parse
 }
 
-// Parse validates the headers, the subject and the size of the body of a request to op, and fills
-// in the fields that derive from them. function is the part of the subject that names the op's
-// service ([Function.Path]), and op.IDs names the subject's parameters. If Parse fails, the fields
-// that it has already parsed remain set, so that the error reply can use them.
+// Parse validates the headers, the subject and the size of the body of a request to op, and fills in
+// the fields that derive from them. function is the part of the subject that names the op's function
+// ([Function.Path]), and op.IDs names the subject's parameters. If Parse fails, the fields that it
+// has already parsed remain set, so that the error reply can use them.
 func (in *Inbound) Parse(function string, op *Op) error {
 	in.Timeout, in.api, in.trace = timeoutDefault, 2, TraceOf(in.Header[wire.HeaderTraceparent])
 	if v := in.First(wire.HeaderTimeout); v != "" {

@@ -11,18 +11,18 @@ import (
 	"muster/wire"
 )
 
-func TestHeaders_MeanTheSameInAnyLetterCase(t *testing.T) {
+func TestHeaders_AreCaseInsensitive(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ sent, want map[string][]string }{
-		"as HTTP has them": {
+		"HTTP spellings": {
 			map[string][]string{"Traceparent": {"t"}, "muster-request-id": {"r"}, "MUSTER-TIMEOUT": {"1s"}, "Muster-API-Version": {"1"}, "X-Other": {"o"}},
 			map[string][]string{"traceparent": {"t"}, "Muster-Request-Id": {"r"}, "Muster-Timeout": {"1s"}, "Muster-Api-Version": {"1"}, "X-Other": {"o"}},
 		},
-		"our own comes first": {
+		"the canonical spelling wins": {
 			map[string][]string{"MUSTER-TIMEOUT": {"1s"}, "Muster-Timeout": {"2s"}, "muster-timeout": {"3s"}},
 			map[string][]string{"Muster-Timeout": {"2s"}},
 		},
-		"then the first in order": {
+		"otherwise the first in sort order wins": {
 			map[string][]string{"muster-timeout": {"3s"}, "MUSTER-TIMEOUT": {"1s"}},
 			map[string][]string{"Muster-Timeout": {"1s"}},
 		},
@@ -34,9 +34,9 @@ func TestHeaders_MeanTheSameInAnyLetterCase(t *testing.T) {
 	}
 }
 
-// Every header in wire/header.go must be in canonical form, or [CanonicalHeaders] would rename it. The test
-// reads the source file so that it covers new headers too.
-func TestHeaders_OfTheContractAreTheirOwnSpelling(t *testing.T) {
+// Every header in wire/header.go must be in canonical form, or [CanonicalHeaders] would rename it.
+// The test reads the source file so that it covers new headers too.
+func TestHeaders_OfTheContractAreCanonical(t *testing.T) {
 	t.Parallel()
 	source, err := os.ReadFile("../../wire/header.go")
 	if err != nil {
@@ -44,13 +44,13 @@ func TestHeaders_OfTheContractAreTheirOwnSpelling(t *testing.T) {
 	}
 	names := regexp.MustCompile(`"(Muster-[^"]+|traceparent)"`).FindAllSubmatch(source, -1)
 	if len(names) < 7 {
-		t.Fatalf("%d headers are found in wire", len(names))
+		t.Fatalf("only %d headers were found in wire", len(names))
 	}
 	for _, m := range names {
 		name := string(m[1])
 		for _, sent := range []string{name, strings.ToLower(name), strings.ToUpper(name)} {
 			if got := canonicalHeaderName(sent); got != name {
-				t.Errorf("%s is taken for %s, want %s", sent, got, name)
+				t.Errorf("%s is rewritten to %s, want %s", sent, got, name)
 			}
 		}
 	}

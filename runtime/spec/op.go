@@ -11,12 +11,11 @@ import (
 	"muster/wire"
 )
 
-// Op is one operation of a function (one of Muster's NATS micro services). It is served on the
-// subject muster.<function>.<op>, followed by one token for each of IDs. Create an Op with [NewOp] or
-// [NewHotOp].
+// Op is one operation of a function. It is served on the subject muster.<function>.<op>, followed by
+// one token for each of IDs. Create an Op with [NewOp] or [NewHotOp].
 //
-// An op that changes state can also be requested by a trigger, which is an asynchronous request
-// delivered through a stream. The op's handler writes to buckets through package store.
+// An op that changes state can also be requested by a trigger. The op's handler writes to buckets
+// through package store.
 type Op struct {
 	Name        string
 	Description string
@@ -140,9 +139,8 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 	if o.Changes {
 		r.Origin.By = cmp.Or(in.By, SenderOf(in.Header)) // the author: preset for a trigger, otherwise the NATS user
 		if name := in.First(wire.HeaderRollout); name != "" && r.Origin.By == "" && wire.ValidName(name) {
-			// The request comes from a rollout, a gradual change to many hosts. The store combines
-			// only changes by the same author into one write. Naming the rollout as the author
-			// therefore keeps its changes separate from all others.
+			// The store combines only changes by the same author into one write. Naming the rollout as the
+			// author therefore keeps its changes separate from all others.
 			r.Origin.By, r.Origin.Cause = wire.ByRollout+name, wire.ByRollout+name
 		}
 		if name := in.First(wire.HeaderApp); name != "" && r.Origin.By == "" && wire.ValidName(name) {
@@ -150,9 +148,7 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 		}
 	}
 	if in.RequestID != "" && o.Changes {
-		// MemoKey is the bucket key of the request's idempotency record, which stores the outcome
-		// for retries. The digest lets the store detect a request id that is reused with a
-		// different body.
+		// The digest lets the store detect a request id that is reused with a different body.
 		digest, err := payload.Digest(r.Body)
 		if err != nil {
 			return nil, err

@@ -8,12 +8,8 @@ import (
 )
 
 // This file derives least-privilege NATS permissions for each kind of user from the descriptions of
-// Muster's functions. A function is a NATS micro service with ops (operations). It is either a
-// control plane function, which runs in replicas (`muster serve` processes), or a per-machine
-// function, which has a [Function.Instance]. A trigger is an asynchronous request that is delivered
-// through a stream; it is unroutable if no function consumes its subject. The events stream holds a
-// copy of the writes to Muster's buckets. Every inbox parameter is the prefix of the user's reply
-// subjects.
+// Muster's functions. A trigger is unroutable if no function consumes its subject. Every inbox
+// parameter is the prefix of the user's reply subjects.
 
 // Permissions are the minimal NATS permissions for one role.
 type Permissions struct {
@@ -43,7 +39,7 @@ func PermissionsOf(fns []Function, inbox string) Permissions {
 		// discovery ping reaches every function on the connection, and without this permission only
 		// one of them could reply.
 		p.publish(wire.InboxDefault + ".>")
-		p.addStatusSummary(fns) // The process may also serve the status dashboard.
+		p.addStatusSummary(fns) // The process may also serve the board.
 	}
 	return p.permissions()
 }
@@ -60,7 +56,7 @@ func NeededOf(fns []Function, inbox string) Permissions {
 		fn.Keys = slices.DeleteFunc(slices.Clone(fn.Keys), func(k Key) bool { return k.Added })
 		fn.Asks = slices.DeleteFunc(slices.Clone(fn.Asks), func(a Ask) bool { return a.Added })
 		fn.Hears, fn.Inspects = nil, nil
-		fn.Glance = nil // the function's section of `muster status`
+		fn.Glance = nil
 		if !fn.Added {
 			original = append(original, fn)
 		}
@@ -75,7 +71,7 @@ func NeededOf(fns []Function, inbox string) Permissions {
 // to subject, a permission that older NATS users lack. The comments give the effect of lacking each
 // permission.
 func isOptionalPublish(subject string) bool {
-	return wire.IsHeartbeatSubject(subject) || // Without heartbeats (Signs), replicas compete for writes and are slower.
+	return wire.IsHeartbeatSubject(subject) || // Without heartbeats, replicas compete for writes and are slower.
 		wire.IsDiscovery(subject) || // Replicas of older releases go undetected.
 		subject == wire.APIMessageGet(wire.StreamEvents) || // Replicas cannot read a bucket's last event, and use the stream info alone.
 		subject == wire.APIInfo || // The account's storage limit is unknown.
@@ -123,8 +119,8 @@ func TriggerPermissions(fns []Function, inbox string) Permissions {
 	return p.permissions()
 }
 
-// DeadPermissions returns the permissions of a user that reads, replays and deletes dead letters,
-// which are triggers that failed permanently. To replay them, the user may publish any trigger.
+// DeadPermissions returns the permissions of a user that reads, replays and deletes dead letters. To
+// replay them, the user may publish any trigger.
 func DeadPermissions(inbox string) Permissions {
 	p := newGrants(inbox)
 	const stream = wire.StreamDead
@@ -184,7 +180,6 @@ func (g *grants) addFunction(fn *Function) {
 		g.addStream(spec)
 	}
 	if fn.Triggerable() {
-		// Signs is the subject of the replicas' heartbeats.
 		g.publish(wire.HeartbeatSubject(fn.Path()), wire.Ping(fn.Name), wire.APIInfo)
 		g.subscribe(wire.HeartbeatSubject(fn.Path()), wire.ReplicaHealth("*"))
 		g.addDurable(wire.StreamTriggers, wire.DurableTriggers(fn.Name), wire.TriggersOf(fn.Name))
@@ -197,12 +192,12 @@ func (g *grants) addFunction(fn *Function) {
 			g.publish(wire.APIConsumerCreate(wire.BucketStream(key.Bucket), "*", wire.KeySubject(key.Bucket, key.Key)))
 		}
 	}
-	for _, ask := range fn.Asks { // fn's requests to other functions
+	for _, ask := range fn.Asks {
 		g.publish(ask.Subject)
 	}
-	for _, hear := range fn.Hears {
-		if g.subscribe(hear.Subject); hear.Replies != "" {
-			g.publish(hear.Replies)
+	for _, sub := range fn.Hears {
+		if g.subscribe(sub.Subject); sub.Replies != "" {
+			g.publish(sub.Replies)
 		}
 	}
 	for _, w := range fn.Workers {
@@ -210,7 +205,7 @@ func (g *grants) addFunction(fn *Function) {
 	}
 }
 
-// addStatusSummary grants the requests that `muster status` and the dashboard send.
+// addStatusSummary grants the requests that `muster status` and the board send.
 func (g *grants) addStatusSummary(fns []Function) {
 	for _, fn := range fns {
 		if fn.Glance == nil {
@@ -268,10 +263,10 @@ func (g *grants) addBucket(use Use) {
 		// a consumer of all keys, which shows whether cached values are current
 		g.publish(wire.APIConsumerCreate(stream, "*", ""))
 	}
-	if use.Index { // an in-memory index, updated on demand
+	if use.Index {
 		g.publish(wire.APIConsumerCreate(stream, "*", b.Records()), wire.APIConsumerNext(stream, "*"), wire.APIConsumerDelete(stream, "*"))
 	}
-	if use.Mirror { // a continuously updated in-memory copy, not a JetStream mirror
+	if use.Mirror {
 		g.publish(wire.APIConsumerCreate(stream, "*", b.Records()), wire.APIConsumerDelete(stream, "*"))
 		g.subscribe(wire.StreamDeleted(stream))
 	}
@@ -279,7 +274,7 @@ func (g *grants) addBucket(use Use) {
 		g.publish(wire.APIDirectGet(stream), wire.APIPurge(stream), wire.APIInfo)
 	}
 	if use.Writes {
-		g.publish(b.Records()) // Records matches the bucket's regular keys
+		g.publish(b.Records())
 		// Buckets of records or leases also hold idempotency records, unless the function writes
 		// through a raw store.Log.
 		if (b.Record || b.Leases) && !use.Log {
@@ -288,8 +283,8 @@ func (g *grants) addBucket(use Use) {
 	}
 }
 
-// addWorker grants what a worker (a reconcile loop) needs: consuming the records of its bucket, and
-// watching its optional Wake bucket, in which a change wakes the worker.
+// addWorker grants what a worker needs: consuming the records of its bucket, and watching its
+// optional Wake bucket, in which a change wakes the worker.
 func (g *grants) addWorker(w Worker) {
 	g.addDurable(wire.BucketStream(w.Bucket.Name), w.Durable, w.Bucket.Records())
 	if w.Wake.Name != "" {

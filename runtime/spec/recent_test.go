@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-func TestRecent_KeepsTheLastOfAKeyAndNoOthers(t *testing.T) {
+func TestRecent_ReturnsOnlyTheKeysLatestValue(t *testing.T) {
 	var r Recent[int]
 	if v, ok := r.Get([]byte("a")); ok {
-		t.Errorf("empty, and has %d", v)
+		t.Errorf("the empty cache returned %d", v)
 	}
 	r.Put([]byte("a"), 1)
 	r.Put([]byte("a"), 2)
@@ -24,7 +24,7 @@ func TestRecent_KeepsTheLastOfAKeyAndNoOthers(t *testing.T) {
 	for i := range 10_000 {
 		v, ok := r.Get([]byte(strconv.Itoa(i)))
 		if ok && v != i {
-			t.Fatalf("%d is kept for %d", v, i)
+			t.Fatalf("got %d for the key %d", v, i)
 		}
 		if ok {
 			found++
@@ -35,7 +35,7 @@ func TestRecent_KeepsTheLastOfAKeyAndNoOthers(t *testing.T) {
 	}
 }
 
-func TestRecent_ManyAtOnce(t *testing.T) {
+func TestRecent_ConcurrentUse(t *testing.T) {
 	var r Recent[string]
 	var all sync.WaitGroup
 	for w := range 8 {
@@ -43,7 +43,7 @@ func TestRecent_ManyAtOnce(t *testing.T) {
 			for i := range 2000 {
 				key := strconv.Itoa((i + w) % 200)
 				if v, ok := r.Get([]byte(key)); ok && v != key {
-					t.Errorf("%s is kept for %s", v, key)
+					t.Errorf("got %s for the key %s", v, key)
 				}
 				r.Put([]byte(key), key)
 			}

@@ -15,12 +15,12 @@ import (
 // maxRequesterLen is the length in bytes to which a requester's name is truncated.
 const maxRequesterLen = 256
 
-// requesterCache maps recent values of the header that [SenderOf] reads to the results of ByOf. All
-// requests from one connection have the same header, so this avoids most JSON decoding.
+// requesterCache maps recent values of the header that [SenderOf] reads to its results. All requests
+// from one connection have the same header, so this avoids most JSON decoding.
 var requesterCache Recent[string]
 
-// SenderOf returns the sender of a request, according to the header [wire.HeaderRequestInfo]: the NATS
-// user's name, or its public key if it authenticates with a key or a JWT. It returns "" if the
+// SenderOf returns the sender of a request, according to the header [wire.HeaderRequestInfo]: the
+// NATS user's name, or its public key if it authenticates with a key or a JWT. It returns "" if the
 // header is missing or malformed.
 //
 // The NATS server sets that header only on requests that cross between accounts. If Muster shares

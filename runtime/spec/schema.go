@@ -16,8 +16,7 @@ import (
 	"muster/wire"
 )
 
-// Schemas holds the JSON Schemas of all ops (operations) of a function, which is one of Muster's
-// NATS micro services. It is the reply to muster.<function>.schema.
+// Schemas holds the JSON Schemas of all ops of a function. It is the reply to muster.<function>.schema.
 type Schemas struct {
 	Function string               `json:"function"`
 	Version  string               `json:"version"`
@@ -30,7 +29,7 @@ type Schemas struct {
 type OpSchemas struct {
 	Subject     string             `json:"subject"` // with placeholders such as <service>
 	Description string             `json:"description"`
-	Triggerable bool               `json:"triggerable"` // it can also be requested asynchronously
+	Triggerable bool               `json:"triggerable"` // a trigger can request it
 	Errors      []wire.Code        `json:"errors"`
 	Request     *jsonschema.Schema `json:"request"`
 	Reply       *jsonschema.Schema `json:"reply"`

@@ -7,7 +7,7 @@ import (
 	"muster/wire"
 )
 
-func TestSchemas_SayWhichTextsMayNotBeEmpty(t *testing.T) {
+func TestSchemas_ForbidEmptyOptionalStrings(t *testing.T) {
 	s := schemaOf(NewOp[wire.Register, struct{}](Op{}, nil).request, "x", false)
 	var all []string
 	for p := s.Properties.Oldest(); p != nil; p = p.Next() {
@@ -19,6 +19,6 @@ func TestSchemas_SayWhichTextsMayNotBeEmpty(t *testing.T) {
 		t.Errorf("%v", all)
 	}
 	if s := schemaOf(NewOp[wire.Page, struct{}](Op{}, nil).request, "x", false); s.Properties.Value("after").MinLength != nil {
-		t.Error("after may not be empty")
+		t.Error("the schema forbids an empty value for after")
 	}
 }

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// StatusSection describes the section that a function (one of Muster's NATS micro services) contributes to
-// `muster status` and to the web dashboard. Its Look callback runs in the process that displays the
-// status, so it can get information only by sending requests to the function's ops (operations).
+// StatusSection describes the section that a function contributes to `muster status` and to the
+// board. Its Look callback runs in the process that displays the status, so it can get information
+// only by sending requests to the function's ops.
 type StatusSection struct {
 	Title string   // the items that the section counts, such as "services"
 	More  string   // the command that lists all items
-	Ops   []string // the read-only ops that Look and the dashboard's pages call; used to derive permissions
+	Ops   []string // the read-only ops that Look and the board's pages call; used to derive permissions
 	// Optional means that Muster works without the function. Its absence is then no fault unless it has
 	// records, and its section is left out while it has nothing to show.
 	Optional bool
@@ -29,8 +29,8 @@ type AskOp func(ctx context.Context, op string, body, reply any, ids ...string) 
 // Summary is the status of the items that one function manages. Its strings are untrusted, so code
 // that displays them must escape control characters and markup.
 type Summary struct {
-	// Counts has the number of items in each state. An item is in at most one count whose grade is
-	// not [Healthy] (healthy). Counts of 0 are not shown.
+	// Counts has the number of items in each state. An item is in at most one count whose grade is not
+	// [Healthy]. Counts of 0 are not shown.
 	Counts []Count
 	// Findings lists the items whose grade is not [Healthy]. Up to [FindingsMax] are shown, worst
 	// grade first and, within a grade, in the order of this slice.
@@ -98,8 +98,8 @@ const (
 	Faulty     Grade = "wrong"     // a fault; `muster status` exits with 1
 )
 
-// Add counts the item f under its state and grade. Unless the grade is [Healthy], it also appends f to
-// the findings.
+// Add counts the item f under its state and grade. Unless the grade is [Healthy], it also appends f
+// to the findings.
 func (s *Summary) Add(f Finding) {
 	if f.Grade != Healthy {
 		s.Findings = append(s.Findings, f)

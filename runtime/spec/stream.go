@@ -27,17 +27,15 @@ var (
 		Name: wire.StreamEvents, Description: "every revision of every record, an event each",
 		Sources: eventful, Keep: 30 * 24 * time.Hour, Duplicates: 2 * time.Minute,
 	}
-	// Triggers holds pending triggers, which are asynchronous requests. A trigger expires after
-	// Keep if no Muster process consumes it.
+	// Triggers holds pending triggers. A trigger expires after Keep if no replica consumes it.
 	Triggers = StreamSpec{
 		Name: wire.StreamTriggers, Description: "requests without a caller, until they are done",
 		Subjects: []string{wire.AllTriggers()}, Queue: true, Keep: 30 * 24 * time.Hour, Duplicates: 10 * time.Minute,
 	}
-	// Dead holds dead letters: triggers that failed permanently. If a process dies after storing a
-	// dead letter but before acking the trigger, the trigger is redelivered and dead-lettered
-	// again. The duplicate window outlasts that redelivery, so the second copy is dropped. A
-	// trigger that an operator replayed is a new message, and gets its own dead letter if it fails
-	// again.
+	// Dead holds dead letters. If a process dies after storing a dead letter but before acking the
+	// trigger, the trigger is redelivered and dead-lettered again. The duplicate window outlasts that
+	// redelivery, so the second copy is dropped. A trigger that an operator replayed is a new message,
+	// and gets its own dead letter if it fails again.
 	Dead = StreamSpec{
 		Name: wire.StreamDead, Description: "triggers that failed for good; see muster dead --help",
 		Subjects: []string{wire.DeadSubjects()}, Keep: 90 * 24 * time.Hour, Duplicates: 24 * time.Hour,

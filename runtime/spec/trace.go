@@ -26,8 +26,8 @@ type SpanKind int
 // Kinds of spans.
 const (
 	SpanRequest SpanKind = iota + 1 // handling a NATS request
-	SpanTrigger                     // handling an asynchronous request from a stream
-	SpanStep                        // one run of a [Worker], a background reconcile loop, for one key
+	SpanTrigger                     // handling a trigger
+	SpanStep                        // one run of a [Worker] for one key
 )
 
 // Layout of a traceparent in version 00 of W3C Trace Context: version, trace id, parent id and

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTrace_IsReadByTheRulesOfW3C(t *testing.T) {
+func TestTrace_FollowsW3CTraceContext(t *testing.T) {
 	t.Parallel()
 	const (
 		ids   = "-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-"
@@ -38,6 +38,6 @@ func TestTrace_IsReadByTheRulesOfW3C(t *testing.T) {
 		t.Errorf("two values are read as %q", got)
 	}
 	if got := TraceOf(nil); got != "" {
-		t.Errorf("none is read as %q", got)
+		t.Errorf("a missing header is read as %q", got)
 	}
 }

@@ -8,10 +8,9 @@ import (
 )
 
 // Worker describes background work that is driven by the keys of a bucket, like a Kubernetes
-// controller. A durable consumer delivers the latest revision (stored value) of each key, as a work
-// item, to one replica (`muster serve` process). That replica calls Step repeatedly until the item
-// is finished. A step that writes the key finishes the item, and the new revision becomes the next
-// item.
+// controller. A durable consumer delivers the latest revision of each key, as a work item, to one
+// replica. That replica calls Step repeatedly until the item is finished. A step that writes the key
+// finishes the item, and the new revision becomes the next item.
 //
 // Normally only one replica works on a key at a time, but Step must tolerate two doing so. If a
 // replica dies, its items are redelivered to other replicas after the consumer's ack wait. If a

@@ -12,13 +12,11 @@ import (
 	"muster/wire"
 )
 
-// This file builds the entries and headers of a write to a key-value bucket (s.log), and determines
-// whether a write that failed or was not acknowledged has been stored. One write combines a group
-// of changes to one document, each from a waiting caller. The write succeeds only if the key is
-// still at its base (Entry.Follows), the revision that the new document was computed from. It can
-// include idempotency records, which hold the outcomes of requests that have an id. The result
-// (verdict) of a change may add other keys (With) to the write, and also headers if the change is
-// alone in its group.
+// This file builds the entries and headers of a write, and determines whether a write that failed or
+// was not acknowledged has been stored. One write combines a group of changes to one document. It
+// succeeds only if the key is still at its base, the revision that the new document was computed
+// from. It can include idempotency records. The Decision of a change may add other keys to the
+// write, and also headers if the change is alone in its group.
 
 // attempt is a pending write that is ready to be sent to the bucket. Every resend uses the same
 // entries and write id, so the write is stored at most once.
@@ -93,12 +91,12 @@ func (a *attempt[D]) beforeSend() error {
 // documentEntry returns the entry that stores p's document, or the tombstone that deletes it.
 func (s *Store[D]) documentEntry(key, writeID string, p pendingWrite[D]) Entry {
 	e := Entry{Key: key, Value: p.value, Header: s.eventHeaders(key, writeID, p.base.last, p.group), Follows: p.base.last}
-	for name, value := range p.group[0].verdict.Header {
+	for name, value := range p.group[0].decision.Header {
 		e.Header[name] = []string{value}
 	}
 	if p.removed {
 		markDeleted(e.Header)
-		e.TTL = p.group[0].verdict.MarkerTTL
+		e.TTL = p.group[0].decision.MarkerTTL
 	} else if s.codec.TTL != nil {
 		e.TTL = s.codec.TTL(p.doc)
 	}
@@ -124,7 +122,7 @@ func (s *Store[D]) resolveFailure(a *attempt[D], err error) (revision uint64, _ 
 		case conflict && !a.maybeStored, errors.Is(err, errAbandoned):
 			return 0, err
 		case conflict: // the conflict may be with an earlier copy of this write
-		case errors.Is(err, ErrUnacknowledged): // the write was not acknowledged
+		case errors.Is(err, ErrUnacknowledged):
 			a.maybeStored = true
 		case isFinal(err):
 			return 0, markUnknownIf(err, a.maybeStored)
@@ -215,7 +213,7 @@ func (s *Store[D]) readStatus(a *attempt[D], deadline time.Time) (uint64, writeS
 		return 0, writeUnknown, err
 	case rev.Revision == 0:
 		return 0, writePending, nil
-	case rev.First(wire.HeaderCEID) == a.writeID: // First returns a header's value
+	case rev.First(wire.HeaderCEID) == a.writeID:
 		return rev.Revision, writeStored, nil
 	case rev.Purge, rev.First(wire.HeaderCEPrevious) != "" && rev.First(wire.HeaderCEPrevious) != strconv.FormatUint(a.base.last, 10):
 		return rev.Revision, writeUnknown, nil // the revision directly after the base has been removed

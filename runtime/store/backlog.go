@@ -10,8 +10,8 @@ import (
 // 256 revisions per key. To keep a revision from being evicted before it is copied, a writer waits
 // while its key has maxBacklog or more revisions that the consumer has not read.
 
-// Followed is an optional interface of a [Log] (a bucket) whose revisions must all be read by a
-// consumer, namely the events stream.
+// Followed is an optional interface of a [Log] whose revisions must all be read by a consumer,
+// namely the events stream.
 type Followed interface {
 	// Taken returns the revision up to which the consumer is known to have read the bucket. era
 	// changes whenever that position is reset; positions from different eras are not comparable.
@@ -151,7 +151,7 @@ func (s *Store[D]) countBacklog(key string, base *cachedDoc[D]) *cachedDoc[D] {
 	consumed, era := s.eventsConsumer.Taken()
 	count := 0
 	for at := consumed; at < base.last && count < maxBacklog; count++ {
-		r, err := s.log.After(ctx, key, at) // the key's next revision; Revision is 0 if there is none
+		r, err := s.log.After(ctx, key, at)
 		if err != nil {
 			return base
 		}

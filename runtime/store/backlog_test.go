@@ -14,21 +14,21 @@ import (
 	"muster/wire"
 )
 
-// Several replicas write one key and others, knowing more or less how far the readers are. Whatever they do, no replica
-// that may write puts the key further ahead of the readers than maxUnread.
-func TestUnread_NeverHidesAnUnreadRevision(t *testing.T) {
+// Several replicas write one key and others, each with a possibly outdated position of the consumer.
+// No permitted write puts the key more than maxBacklog revisions ahead of the consumer.
+func TestBacklog_NeverHidesAnUnreadRevision(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		type replica struct {
 			unread backlog
-			known  uint64 // what it last saw of taken
+			known  uint64 // the value of taken at its last refresh
 		}
 		replicas := make([]replica, rapid.IntRange(1, 4).Draw(t, "replicas"))
 		var seq, taken, last uint64
 		var revisions []uint64
 		for range rapid.IntRange(50, 600).Draw(t, "steps") {
 			r := &replicas[rapid.IntRange(0, len(replicas)-1).Draw(t, "who")]
-			switch rapid.SampledFrom([]string{"write", "write", "write", "other", "take", "look"}).Draw(t, "what") {
+			switch rapid.SampledFrom([]string{"write", "write", "write", "other", "take", "refresh"}).Draw(t, "what") {
 			case "write":
 				for range rapid.IntRange(1, 40).Draw(t, "times") {
 					u := r.unread
@@ -47,7 +47,7 @@ func TestUnread_NeverHidesAnUnreadRevision(t *testing.T) {
 				seq += uint64(rapid.IntRange(1, 50).Draw(t, "others"))
 			case "take":
 				taken = min(seq, taken+uint64(rapid.IntRange(0, 100).Draw(t, "taken")))
-			case "look":
+			case "refresh":
 				r.known = taken
 			}
 			ahead := 0
@@ -61,20 +61,20 @@ func TestUnread_NeverHidesAnUnreadRevision(t *testing.T) {
 	})
 }
 
-// A key that is written all the time is not held up by readers that keep up.
-func TestUnread_ShrinksWhileTheKeyIsWritten(t *testing.T) {
+// A continuously written key is not throttled while the consumer keeps up.
+func TestBacklog_ShrinksWhileTheKeyIsWritten(t *testing.T) {
 	t.Parallel()
 	var u backlog
 	known, seq := uint64(0), uint64(0)
 	for range 10_000 {
 		u = u.advance(known, 0)
 		if u.full() {
-			t.Fatalf("held up at revision %d: %+v", seq, u)
+			t.Fatalf("throttled at revision %d: %+v", seq, u)
 		}
 		seq++
-		var look bool
-		if u, look = u.add(seq); look {
-			known = seq - 20 // the readers are 20 behind
+		var refresh bool
+		if u, refresh = u.add(seq); refresh {
+			known = seq - 20 // the consumer is 20 revisions behind
 			if seq < 20 {
 				known = 0
 			}
@@ -82,32 +82,36 @@ func TestUnread_ShrinksWhileTheKeyIsWritten(t *testing.T) {
 	}
 }
 
-func TestUnread_AnotherEraCountsAnew(t *testing.T) {
+func TestBacklog_NewEraRestartsTheCount(t *testing.T) {
 	t.Parallel()
 	u := backlog{era: 1, last: 500}
 	if got := u.advance(0, 2); !got.full() {
-		t.Errorf("nothing of the new stream is read, and the key may be written: %+v", got)
+		t.Errorf("the new consumer has read nothing, but the key is writable: %+v", got)
 	}
 	if got := u.advance(math.MaxUint64, 2); got.full() {
-		t.Errorf("nobody reads, and the key is held up: %+v", got)
+		t.Errorf("there is no consumer, but the key is throttled: %+v", got)
 	}
 }
 
-// stalledReaderLog is a log whose consumer never gets past revision 1.
-type stalledReaderLog struct{ *Memory }
+// stalledConsumerLog is a log whose consumer never gets past revision 1.
+type stalledConsumerLog struct{ *Memory }
 
-func (stalledReaderLog) Taken() (uint64, uint64)        { return 1, 1 }
-func (stalledReaderLog) LookTaken(bool) <-chan struct{} { c := make(chan struct{}); close(c); return c }
+func (stalledConsumerLog) Taken() (uint64, uint64) { return 1, 1 }
+func (stalledConsumerLog) LookTaken(bool) <-chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
+}
 
-// What is written to other keys, or is no event at all, holds nobody up while the readers stand still.
-func TestUnread_OthersWritesHoldNobodyUp(t *testing.T) {
+// While the consumer is stalled, writes to other keys do not count towards a key's backlog.
+func TestBacklog_IgnoresWritesToOtherKeys(t *testing.T) {
 	t.Parallel()
-	u := stalledReaderLog{NewMemory("b")}
+	u := stalledConsumerLog{NewMemory("b")}
 	s := New(u, textCodec, Config{})
 	for range 3 * maxBacklog {
-		u.Put("other", []byte("by hand"))
+		u.Put("other", []byte("manual"))
 	}
-	u.Put("k", []byte("by hand"))
+	u.Put("k", []byte("manual"))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if _, err := s.Update(ctx, "k", Origin{}, func(d *string, _ uint64) (bool, error) { *d = "new"; return true, nil }); err != nil {
@@ -115,10 +119,11 @@ func TestUnread_OthersWritesHoldNobodyUp(t *testing.T) {
 	}
 }
 
-// Who lost a race first, and then waits for the readers until its deadline, is not told of other writers.
-func TestUnread_WaitingForReadersIsNoContention(t *testing.T) {
+// A change that has a conflict and then waits for the consumer until its deadline fails with a
+// timeout, and not with Contended.
+func TestBacklog_WaitIsNotReportedAsContention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := stalledReaderLog{NewMemory("b")}
+		u := stalledConsumerLog{NewMemory("b")}
 		s := New(u, textCodec, Config{})
 		set := func(value string) error {
 			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
@@ -130,19 +135,19 @@ func TestUnread_WaitingForReadersIsNoContention(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range maxBacklog {
-			u.Put("k", []byte("by hand"))
+			u.Put("k", []byte("manual"))
 		}
 		if e := wire.AsError(set("second")); e.Code != wire.DeadlineExceeded || e.Details["outcome"] != wire.NotApplied {
 			t.Errorf("%v, details %v", e, e.Details)
 		}
-		time.Sleep(time.Second) // until the last look is over
+		time.Sleep(time.Second) // until the last refresh has ended
 	})
 }
 
-// refreshCountingLog is a stalledReaderLog that counts urgent refreshes, which blocked writes
+// refreshCountingLog is a stalledConsumerLog that counts urgent refreshes, which blocked writes
 // request.
 type refreshCountingLog struct {
-	stalledReaderLog
+	stalledConsumerLog
 	urgent atomic.Int64
 }
 
@@ -150,25 +155,26 @@ func (a *refreshCountingLog) LookTaken(urgent bool) <-chan struct{} {
 	if urgent {
 		a.urgent.Add(1)
 	}
-	return a.stalledReaderLog.LookTaken(urgent)
+	return a.stalledConsumerLog.LookTaken(urgent)
 }
 
-// Two replicas write a key in turn, in a busy bucket. Each counts the other's writes without asking, and none too few.
-func TestUnread_IsCountedOnOverALostRace(t *testing.T) {
+// Two replicas alternately write a key in a busy bucket. Each counts all of the other's writes,
+// without an urgent refresh.
+func TestBacklog_IsTrackedAcrossConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := &refreshCountingLog{stalledReaderLog: stalledReaderLog{NewMemory("b")}}
+		log := &refreshCountingLog{stalledConsumerLog: stalledConsumerLog{NewMemory("b")}}
 		replicas := []*Store[*string]{New(log, textCodec, Config{}), New(log, textCodec, Config{})}
 		for i := range maxBacklog + 2 {
 			for range maxBacklog {
-				log.Put("other", []byte("by hand"))
+				log.Put("other", []byte("manual"))
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_, err := replicas[i%2].Update(ctx, "k", Origin{}, func(d *string, _ uint64) (bool, error) { *d = strconv.Itoa(i); return true, nil })
 			cancel()
 			if may := i < maxBacklog; may != (err == nil) || may && log.urgent.Load() > 1 {
-				t.Fatalf("write %d: %v, after %d looks", i, err, log.urgent.Load())
+				t.Fatalf("write %d: %v, after %d urgent refreshes", i, err, log.urgent.Load())
 			}
 		}
-		time.Sleep(time.Second) // until the last look is over
+		time.Sleep(time.Second) // until the last refresh has ended
 	})
 }

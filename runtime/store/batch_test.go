@@ -153,7 +153,7 @@ func (unacknowledgedLog) Write(ctx context.Context, _ []Entry) (uint64, error) {
 	return 0, ErrUnacknowledged
 }
 
-// Writes that wait behind unacknowledged ones learn of an outage as soon as those do.
+// Writes that are queued behind unacknowledged ones report an outage as early as those do.
 func TestOverload_QueuedWritesReportAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, began := New(unacknowledgedLog{NewMemory("b")}, textCodec, Config{}), time.Now()

@@ -13,9 +13,9 @@ import (
 // as much memory, and the process should stay under 60 MB.
 const cacheBytes = 2 << 20
 
-// cachedDoc is the most recently seen document (decoded value) of a key in a KV bucket. It may be
-// out of date, so it must be verified, either by a compare-and-set write on its revision or by a
-// read from the leader of the bucket's stream.
+// cachedDoc is the most recently seen document of a key in a KV bucket. It may be out of date, so it
+// must be verified, either by a compare-and-set write on its revision or by a read from the leader
+// of the bucket's stream.
 //
 // The events stream copies each revision out of the key's limited history in the bucket. A writer
 // waits if backlog is large, so that its write does not push an uncopied revision out of that
@@ -129,7 +129,7 @@ func (s *Store[D]) decodeAndCache(rev Revision, epoch uint64) (*cachedDoc[D], er
 	if rev.Absent() {
 		return &cachedDoc[D]{last: rev.Revision, doc: s.codec.New(), epoch: epoch}, nil
 	}
-	writeID := rev.First(wire.HeaderCEID) // the first value of that header
+	writeID := rev.First(wire.HeaderCEID)
 	if cached := s.cache.get(rev.Key, epoch); cached != nil && cached.revision == rev.Revision && cached.writeID == writeID && writeID != "" {
 		return cached, nil
 	}

@@ -9,18 +9,12 @@ import (
 	"muster/wire"
 )
 
-// This file implements group commit. A group is a list of queued changes (waiters) to one key,
-// which are applied to a base document and written as one revision. The functions below that return
-// waiters return those that must be queued again, usually after a conflict; all other waiters have
-// received their outcome. A waiter's rejection is the error with which its change rejected the
-// document. "The leader" is the NATS server that leads the bucket's stream, and s.log is the
-// bucket.
+// This file implements group commit. A group is a list of waiters of one key, whose changes are applied
+// to a base document and written as one revision. The functions below that return waiters return those
+// that must be queued again, usually after a conflict; all other waiters have received their outcome.
 //
-// A request that has an id stores its outcome in an idempotency record under Origin.MemoKey. When a
-// client repeats such a request, that record causes a conflict and supplies the original outcome.
-//
-// The events stream copies each revision of the bucket. A key's backlog is the number of its
-// revisions that may not have been copied yet; writers wait while it is too large.
+// When a client repeats a request that has an id, the request's idempotency record causes a conflict
+// and supplies the original outcome.
 
 // commit makes one attempt to commit a group, without blocking. When the attempt is over, it calls
 // done with the waiters that must be queued again.
@@ -46,7 +40,7 @@ func (s *Store[D]) commit(key string, group []*waiter[D], done func(retry []*wai
 // modify the document without exceeding the size limit, and no idempotency record has to be looked
 // up. In all other cases it returns nil and writes nothing.
 func (s *Store[D]) tryFastPath(key string, group []*waiter[D]) *attempt[D] {
-	base := s.cache.get(key, s.log.Epoch()) // Epoch changes when cached reads may have become invalid
+	base := s.cache.get(key, s.log.Epoch())
 	// The callback of UpdateAlone may block. codec.Alone forbids grouping changes.
 	if base == nil || group[0].alone || base.size > maxFastPathSize || s.backlogOf(base).full() || s.codec.Alone && len(group) > 1 {
 		return nil

@@ -9,11 +9,11 @@ import (
 	"muster/wire"
 )
 
-// The record's own key never changes here: the races are lost on a key that is written with it.
-func TestStore_ContentionOnASharedKeyIsNoOutage(t *testing.T) {
-	for _, dumb := range []bool{false, true} {
+// The record's own key never changes here. The conflicts are on another key of the same write.
+func TestStore_ContentionOnASharedKeyIsNotAnOutage(t *testing.T) {
+	for _, hideRevision := range []bool{false, true} {
 		for rivalsFor, want := range map[time.Duration]wire.Code{3 * time.Second: "", time.Hour: wire.Contended} {
-			log := &slowReads{hideRevision: dumb}
+			log := &slowReads{hideRevision: hideRevision}
 			withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 				ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 				defer cancel()
@@ -26,7 +26,7 @@ func TestStore_ContentionOnASharedKeyIsNoOutage(t *testing.T) {
 					return Decision{Changed: true, With: []Entry{{Key: "shared", Follows: shared.Revision}}}, err
 				})
 				if got := codeOf(err); got != want {
-					t.Errorf("rivals for %v, conflicts without a revision %t: got %v, want %q", rivalsFor, dumb, err, want)
+					t.Errorf("rivals for %v, conflicts without a revision %t: got %v, want %q", rivalsFor, hideRevision, err, want)
 				}
 			})
 		}
@@ -57,7 +57,7 @@ func TestStore_OnlyAStalledLogIsAnOutage(t *testing.T) {
 	}
 }
 
-func TestRead_TheCallersDeadlineIsNoOutage(t *testing.T) {
+func TestRead_TheCallersDeadlineIsNotAnOutage(t *testing.T) {
 	log := &slowReads{latency: 10 * time.Millisecond}
 	withCachedStore(t, log, func(t *testing.T, _ *Store[*string]) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)

@@ -11,8 +11,9 @@ import (
 	"muster/wire"
 )
 
-// Requests that come at once share a write only with others of their user, and every revision names the one who asked for it.
-func TestGroups_AreOfOneUser(t *testing.T) {
+// Concurrent requests share a write only with requests of the same user, and each revision names
+// that user.
+func TestGroups_HaveOneAuthor(t *testing.T) {
 	log := NewMemory("b")
 	s := New(log, countCodec, Config{EventType: "t"})
 	held, hold := make(chan struct{}), make(chan struct{})

@@ -12,10 +12,9 @@ import (
 	"muster/wire"
 )
 
-// idempotencyRecord holds the outcome of a request that has an id, so that a retry receives the
-// same outcome. It is stored under its own key (Origin.MemoKey) in the same atomic batch as the
-// document (the KV value that the request changes), ahead of the document. The write requires that
-// key to be absent, so a retry causes a conflict instead of applying the change twice.
+// idempotencyRecord is stored under its own key (Origin.MemoKey) in the same atomic batch as the
+// document, ahead of the document. The write requires that key to be absent, so a retry causes a
+// conflict instead of applying the change twice.
 type idempotencyRecord struct {
 	Digest   string         `json:"digest"`            // hash of the request body
 	Changed  bool           `json:"changed"`           // whether the request changed the document
@@ -43,9 +42,8 @@ func errRequestIDReused() *wire.Error {
 	return wire.Errorf(wire.RequestIDReused, "this Muster-Request-Id was already used on this subject with a different body; use a new id")
 }
 
-// idempotencyEntries returns the idempotency records for a group of queued changes (waiters) that
-// are written together. encoded is the document, whose entry must directly follow the returned
-// entries in the batch.
+// idempotencyEntries returns the idempotency records for a group of waiters that are written together.
+// encoded is the document, whose entry must directly follow the returned entries in the batch.
 func (s *Store[D]) idempotencyEntries(group []*waiter[D], encoded []byte) []Entry {
 	n := 0
 	for _, w := range group {
@@ -148,7 +146,7 @@ func (s *Store[D]) Recall(origin Origin) (first Result[D], found bool, err error
 	if origin.MemoKey == "" {
 		return first, false, nil
 	}
-	rev, err := Read(context.Background(), s.log, origin.MemoKey) // s.log is the KV bucket
+	rev, err := Read(context.Background(), s.log, origin.MemoKey)
 	if err != nil || rev.Absent() {
 		return first, false, err
 	}

@@ -117,25 +117,26 @@ func (w *simulation) finish(t rapid.TB) {
 			t.Fatal("the requests do not end")
 		}
 	}
-	// The stores may still work for callers that gave up.
+	// The stores may still be working on abandoned requests.
 	for calls := w.collectCalls(nil, time.Minute); len(calls) > 0; calls = w.collectCalls(nil, time.Minute) {
 		for _, c := range calls {
 			w.complete(t, c, arrives)
 		}
 	}
 	for _, c := range w.late {
-		_, _ = w.write(t, c.entries) // as late as can be; refused or not, it must not matter
+		_, _ = w.write(t, c.entries) // arrives as late as possible, and must be harmless even if it is stored
 	}
 }
 
-// Whatever the network does to two replicas that change the same keys:
+// TestInvariants checks these properties of two replicas that change the same keys over a faulty
+// network:
 //
-//   - nothing acknowledged is lost: it took effect once, in the revision that was named, and no later write dropped it
-//   - no id takes effect twice, and all its successes have one outcome
-//   - an id that succeeded with one content never succeeds with another
-//   - a change that failed and is not said to be unknown left no trace, and leaves none later
-//   - revisions only rise
-//   - nothing hangs
+//   - An acknowledged change takes effect once, in the returned revision, and is never lost.
+//   - No id takes effect twice, and all its successful attempts have the same outcome.
+//   - An id that has succeeded with one body never succeeds with another.
+//   - A failed change never takes effect, unless its outcome is reported as unknown.
+//   - Revisions only increase.
+//   - Every request ends.
 func TestInvariants(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
@@ -162,7 +163,7 @@ func (w *simulation) step(t *rapid.T) {
 		w.start(&request{name: name, key: key, idempotent: rapid.Bool().Draw(t, "same")}, replica)
 	case what < 7:
 		w.start(&request{name: name, key: key, id: "id-" + name, body: "body", idempotent: rapid.Bool().Draw(t, "same")}, replica)
-	case what < 9 && len(w.requests) > 0: // again, there or elsewhere
+	case what < 9 && len(w.requests) > 0: // a retry, on either replica
 		if old := rapid.SampledFrom(w.requests).Draw(t, "again"); old.id != "" {
 			again := &request{name: old.name, key: old.key, id: old.id, body: old.body, idempotent: old.idempotent}
 			if rapid.IntRange(0, 4).Draw(t, "other body") == 0 {
@@ -171,9 +172,9 @@ func (w *simulation) step(t *rapid.T) {
 			w.start(again, replica)
 		}
 	case what == 9 && len(w.requests) > 0:
-		rapid.SampledFrom(w.requests).Draw(t, "gives up").cancel()
+		rapid.SampledFrom(w.requests).Draw(t, "abandoned").cancel()
 	case what == 10:
-		w.editManually(t, key, rapid.SampledFrom([]string{"put", "del", "purge"}).Draw(t, "hand"))
+		w.editManually(t, key, rapid.SampledFrom([]string{"put", "del", "purge"}).Draw(t, "manual edit"))
 	case what == 11 && len(w.late) > 0:
 		c := rapid.SampledFrom(w.late).Draw(t, "arrives late")
 		w.late = slices.DeleteFunc(w.late, func(other *call) bool { return other == c })
@@ -215,12 +216,12 @@ func (w *simulation) checkSucceeded(t *rapid.T, r *request, effect int) {
 	case r.res.Changed && effect != 1:
 		t.Errorf("%s was acknowledged and took effect %d times", r.describe(), effect)
 	case r.res.Changed && w.revisions[r.res.Revision].doc[r.name] != 1:
-		t.Errorf("%s is not in its revision: %v", r.describe(), w.revisions[r.res.Revision].doc)
+		t.Errorf("%s is missing from its revision: %v", r.describe(), w.revisions[r.res.Revision].doc)
 	case r.id == "" && !r.res.Changed && effect != 0:
 		t.Errorf("%s changed nothing and took effect %d times", r.describe(), effect)
 	}
 	if !r.res.Partial && r.res.Doc[r.name] != w.revisions[r.res.Revision].doc[r.name] {
-		t.Errorf("%s was given %v, stored is %v", r.describe(), r.res.Doc, w.revisions[r.res.Revision].doc)
+		t.Errorf("%s returned %v, but %v is stored", r.describe(), r.res.Doc, w.revisions[r.res.Revision].doc)
 	}
 	if r.id != "" { // a retry's revision is its first attempt's
 		return
@@ -237,11 +238,11 @@ func (w *simulation) checkSucceeded(t *rapid.T, r *request, effect int) {
 func (w *simulation) checkFailed(t *rapid.T, r *request, effect int) {
 	e, ok := errors.AsType[*wire.Error](r.err)
 	if !ok {
-		t.Errorf("%s is no error for a caller", r.describe())
+		t.Errorf("%s did not fail with a *wire.Error", r.describe())
 		return
 	}
 	if e.Code == wire.CorruptRecord || e.Code == wire.Internal || e.Code == wire.TooLarge {
-		t.Errorf("%s: nothing of the kind happened", r.describe())
+		t.Errorf("%s: no injected fault explains this error", r.describe())
 	}
 	if e.Code == wire.RequestIDReused {
 		if !slices.ContainsFunc(w.requests, func(o *request) bool { return o.id == r.id && o.body != r.body }) {
@@ -257,7 +258,7 @@ func (w *simulation) checkFailed(t *rapid.T, r *request, effect int) {
 		}
 	}
 	if effect != 0 {
-		t.Errorf("%s did not say unknown and took effect", r.describe())
+		t.Errorf("%s took effect, but did not report an unknown outcome", r.describe())
 	}
 }
 

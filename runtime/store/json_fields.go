@@ -13,11 +13,10 @@ import (
 // they do not matter in fields that the caller ignores, and the caller can detect them itself in
 // the fields that it reads.
 //
-// EachMember helps to preserve unknown fields, which a newer release may have written, when a
-// stored record is rewritten. Most record types keep unknown fields in a struct field tagged
-// `json:",embed"`. Large and frequently written records, such as the list of workloads that a host
-// should run, keep the raw slices from EachMember instead. A write then costs a third of what it
-// would with the tag.
+// EachMember helps to preserve unknown fields, which a newer release may have written, when a stored
+// record is rewritten. Most record types keep unknown fields in a struct field tagged
+// `json:",embed"`. Large and frequently written records, such as declarations, keep the raw slices
+// from EachMember instead. A write then costs a third of what it would with the tag.
 func EachMember(object []byte, f func(name string, quoted, raw jsontext.Value) error) error {
 	dec := jsontext.NewDecoder(bytes.NewBuffer(object), jsontext.AllowDuplicateNames(true))
 	if dec.PeekKind() != '{' {

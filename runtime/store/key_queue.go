@@ -7,14 +7,12 @@ import (
 	"muster/runtime/backoff"
 )
 
-// maxGroup limits the number of changes in one write. Each change can add an idempotency record
-// (the stored outcome of a request, for its retries), and the NATS server accepts at most 1,000
-// messages in an atomic batch.
+// maxGroup limits the number of changes in one write. Each change can add an idempotency record, and
+// the NATS server accepts at most 1,000 messages in an atomic batch.
 const maxGroup = 400
 
-// keyQueue holds the queued changes (waiters) to the document under one key of a KV bucket. They
-// are committed in groups, one compare-and-set write per group and one group at a time. A conflict
-// is a write that failed that comparison. The queue exists only while it has work.
+// keyQueue holds the waiters of one key. They are committed in groups, one compare-and-set write per
+// group and one group at a time. The queue exists only while it has work.
 type keyQueue[D any] struct {
 	mu      sync.Mutex
 	waiting []*waiter[D]

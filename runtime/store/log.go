@@ -11,10 +11,9 @@ import (
 	"muster/wire"
 )
 
-// Log is the store's interface to a key-value bucket: ordered revisions of keys, and conditional
-// writes. Revision numbers are sequence numbers of the whole bucket, so those of one key are
-// increasing but not consecutive. "The leader" is the NATS server that leads the bucket's stream.
-// Package kv implements Log on JetStream, and [Memory] implements it for tests.
+// Log is the store's interface to a key-value bucket: ordered revisions of keys, and conditional writes.
+// Revision numbers are sequence numbers of the whole bucket, so those of one key are increasing but not
+// consecutive. Package kv implements Log on JetStream, and [Memory] implements it for tests.
 //
 // A method fails with [*Conflict], [ErrUnacknowledged], [ErrGone], or a [*wire.Error], which the store
 // passes on to its caller. The store treats any other error as transient and retries.

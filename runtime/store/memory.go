@@ -10,9 +10,8 @@ import (
 	"muster/wire"
 )
 
-// Memory is an in-memory [Log] (a key-value bucket with history) for testing code that uses the
-// store. It behaves like a JetStream bucket that retains [KeptRevisions] revisions per key; a
-// conformance test suite runs against both.
+// Memory is an in-memory [Log] for testing code that uses the store. It behaves like a JetStream
+// bucket that retains [KeptRevisions] revisions per key; a conformance test suite runs against both.
 type Memory struct {
 	mu       sync.Mutex
 	bucket   string
@@ -146,7 +145,7 @@ func (m *Memory) Write(_ context.Context, entries []Entry) (uint64, error) {
 	for _, e := range entries {
 		r := storedRevision{Revision: Revision{Key: e.Key, Value: e.Value, Header: e.Header}}
 		operation := r.Revision.First(wire.HeaderKVOperation)
-		r.Marker, r.Purge = operation != "", operation == wire.KVPurge // a Marker is a tombstone
+		r.Marker, r.Purge = operation != "", operation == wire.KVPurge
 		if r.Purge {
 			m.byKey[e.Key] = nil
 		}

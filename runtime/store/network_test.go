@@ -28,7 +28,7 @@ var codec = store.Codec[tally]{
 	Encode: func(d tally) []byte {
 		b, err := json.Marshal(d, json.Deterministic(true))
 		if err != nil {
-			panic(err) // a map of numbers
+			panic(err) // encoding a map of numbers cannot fail
 		}
 		return b
 	},
@@ -195,7 +195,8 @@ func (n *network) editManually(t rapid.TB, key, action string) {
 	n.record(t, revision{Revision: r, manual: true})
 }
 
-// effects counts how often each change took effect: what each write of a store added to the revision it follows.
+// effects counts how often each change took effect, by comparing each revision that a store wrote
+// with its predecessor.
 func (n *network) effects() map[string]int {
 	effects := map[string]int{}
 	for _, r := range n.revisions {
@@ -220,7 +221,7 @@ func (n *network) checkChain(t rapid.TB) {
 			continue
 		}
 		if previous := r.Header[wire.HeaderCEPrevious]; len(previous) != 1 || previous[0] != strconv.FormatUint(r.follows, 10) {
-			t.Errorf("revision %d says it follows %q, and follows %d", number, previous, r.follows)
+			t.Errorf("revision %d names the predecessor %q, want %d", number, previous, r.follows)
 		}
 		for name, count := range n.revisions[r.follows].doc {
 			if r.doc[name] < count {

@@ -15,8 +15,8 @@ type Panic struct {
 func (p *Panic) Error() string { return fmt.Sprintf("panic: %v\n%s", p.value, p.stack) }
 
 // Try calls f and converts a panic into a [*Panic] error. Use it around code that processes stored
-// or received data. Every Muster replica (control plane process) sees the same data, so one bad
-// value would otherwise crash all replicas in turn.
+// or received data. Every replica sees the same data, so one bad value would otherwise crash all
+// replicas in turn.
 func Try(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

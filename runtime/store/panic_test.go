@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A change, a document or a caller's own callback that panics fails the request that it belongs to, and nobody else's.
-func TestStore_APanicIsOneRequestsError(t *testing.T) {
+// A panic in a change, a codec or a callback fails only the request that caused it.
+func TestStore_PanicFailsOnlyItsRequest(t *testing.T) {
 	codec := textCodec
 	codec.Decode = func(b []byte) (*string, error) {
 		if string(b) == "poison" {
@@ -24,7 +24,7 @@ func TestStore_APanicIsOneRequestsError(t *testing.T) {
 	panicked := func(what string, err error) {
 		t.Helper()
 		if p, ok := errors.AsType[*Panic](err); !ok || !strings.Contains(p.Error(), "panic: "+what) {
-			t.Errorf("it is %v, want the panic of %s", err, what)
+			t.Errorf("got %v, want the panic of %s", err, what)
 		}
 	}
 	add := func(text string) Change[*string] {
@@ -36,7 +36,7 @@ func TestStore_APanicIsOneRequestsError(t *testing.T) {
 	hold := make(chan struct{})
 	first := true
 	changes := map[string]Change[*string]{"a": add("a"), "broken": breaks, "b": add("b")}
-	s.UpdateThen(ctx, "k", Origin{}, func(*string, uint64) (bool, error) { // the others wait behind it, and are one group
+	s.UpdateThen(ctx, "k", Origin{}, func(*string, uint64) (bool, error) { // the others queue behind it, as one group
 		if first {
 			first = false
 			<-hold
@@ -57,24 +57,24 @@ func TestStore_APanicIsOneRequestsError(t *testing.T) {
 		}
 	}
 	if r, err := s.View(ctx, "k"); err != nil || *r.Doc != "ab" && *r.Doc != "ba" {
-		t.Errorf("stored is %v, %v", r.Doc, err)
+		t.Errorf("the document is %v, %v", r.Doc, err)
 	}
-	_, err := s.Update(ctx, "k", Origin{}, breaks) // on the goroutine that asks, now that the document is known
+	_, err := s.Update(ctx, "k", Origin{}, breaks) // the document is cached, so this runs on the calling goroutine
 	panicked("change", err)
 	if _, err := s.Update(ctx, "k", Origin{}, add("c")); err != nil {
 		t.Errorf("the next change: %v", err)
 	}
 
-	told := make(chan error, 2)
+	delivered := make(chan error, 2)
 	s.ViewThen(ctx, "k", func(_ Result[*string], err error) {
-		if told <- err; err == nil {
+		if delivered <- err; err == nil {
 			panic("callback")
 		}
 	})
-	if err := <-told; err != nil {
+	if err := <-delivered; err != nil {
 		t.Error(err)
 	}
-	panicked("callback", <-told)
+	panicked("callback", <-delivered)
 
 	if _, err := log.Write(ctx, []Entry{{Key: "p", Value: []byte("poison")}}); err != nil {
 		t.Fatal(err)

@@ -5,9 +5,8 @@ import (
 	"sync"
 )
 
-// pendingWrite is the result of applying a group of queued changes (waiters) to one document, the
-// decoded value of a KV key, before the document is stored. A change whose request has an id also
-// has an idempotency key (Origin.MemoKey), under which its outcome is stored for retries.
+// pendingWrite is the result of applying the changes of a group of waiters to one document, before
+// the document is stored.
 type pendingWrite[D any] struct {
 	base    *cachedDoc[D] // the document that the changes were applied to
 	group   []*waiter[D]  // the changes whose callers were still waiting
@@ -30,7 +29,7 @@ func (s *Store[D]) prepare(base *cachedDoc[D], group []*waiter[D]) pendingWrite[
 	p.doc, p.changed = s.applyChanges(base, p.group)
 	for _, w := range p.group {
 		if w.decide != nil && w.modifiesDoc() {
-			p.removed, p.with = w.verdict.Removed, append(p.with, w.verdict.With...)
+			p.removed, p.with = w.decision.Removed, append(p.with, w.decision.With...)
 		}
 	}
 	switch p.with = lastOfEachKey(p.with); {
@@ -77,7 +76,7 @@ func (p pendingWrite[D]) tooManyEntries() bool {
 }
 
 // newestDependency returns the highest revision that the conditional write expects, over the
-// document's key and any additional keys (With), each of which expects the revision Follows.
+// document's key and any additional keys.
 func (p pendingWrite[D]) newestDependency() uint64 {
 	newest := p.base.last
 	for _, e := range p.with {
@@ -99,7 +98,7 @@ func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, 
 		}
 		if k := w.origin.MemoKey; k != "" {
 			if first := byRequest[k]; first != nil {
-				if first.origin.Digest == w.origin.Digest { // hashes of the request bodies
+				if first.origin.Digest == w.origin.Digest {
 					w.duplicateOf = first
 				} else {
 					w.rejection = errRequestIDReused()
@@ -111,7 +110,7 @@ func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, 
 			}
 			byRequest[k] = w
 		}
-		w.panicErr = Try(func() error { w.apply(doc, base); return nil }) // Try converts a panic into an error
+		w.panicErr = Try(func() error { w.apply(doc, base); return nil })
 		if w.panicErr != nil {
 			return s.applyChanges(base, group) // doc may be half modified, so start over without this change
 		}

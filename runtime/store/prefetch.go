@@ -15,11 +15,10 @@ const (
 	maxPrefetchBytes = 4 << 20
 )
 
-// ReadAhead concurrently prefetches the history of a key from log (a KV bucket), for a caller that
-// is about to walk that history backwards with [Before]. It reads the revisions of last.Key whose
-// numbers are at least first and below last.Revision. The returned log serves those revisions from
-// memory. Prefetching is best effort: any revision that was not prefetched is read from log on
-// demand.
+// ReadAhead concurrently prefetches the history of a key from log, for a caller that is about to
+// walk that history backwards with [Before]. It reads the revisions of last.Key whose numbers are at
+// least first and below last.Revision. The returned log serves those revisions from memory.
+// Prefetching is best effort: any revision that was not prefetched is read from log on demand.
 func ReadAhead(ctx context.Context, log Log, first uint64, last Revision) Log {
 	// Skip prefetching if the longest possible history, KeptRevisions values the size of
 	// last.Value, would exceed the memory limit.

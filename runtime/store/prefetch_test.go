@@ -26,19 +26,20 @@ func (l *countingLog) After(ctx context.Context, key string, rev uint64) (Revisi
 	return l.Memory.After(ctx, key, rev)
 }
 
-// However a key's revisions lie among others, its past is the same when it was read ahead. Unless one was written by hand, each is read once.
-func TestReadAhead_FindsTheSamePast(t *testing.T) {
+// Prefetching yields the same history, however a key's revisions are interleaved with others. Each
+// revision is read once, unless one was written manually.
+func TestReadAhead_YieldsTheSameHistory(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		ctx, log, byHand := t.Context(), &countingLog{Memory: NewMemory("b")}, rapid.Bool().Draw(t, "by hand")
+		ctx, log, manual := t.Context(), &countingLog{Memory: NewMemory("b")}, rapid.Bool().Draw(t, "manual")
 		s := New(log.Memory, textCodec, Config{})
 		gaps := rapid.SliceOfN(rapid.IntRange(0, 40), 1, 100).Draw(t, "gaps")
 		for i, gap := range gaps {
 			for range gap {
 				log.Put("other", nil)
 			}
-			if byHand && gap%5 == 0 {
-				log.Put("k", []byte("by hand"))
+			if manual && gap%5 == 0 {
+				log.Put("k", []byte("manual"))
 			} else if _, err := s.Update(ctx, "k", Origin{}, func(d *string, _ uint64) (bool, error) { *d = strconv.Itoa(i); return true, nil }); err != nil {
 				t.Fatal(err)
 			}
@@ -51,7 +52,7 @@ func TestReadAhead_FindsTheSamePast(t *testing.T) {
 				t.Fatalf("%+v, want %+v", last, want)
 			}
 		}
-		if err != nil || !byHand && (log.at.Load() != 0 || int(log.after.Load()) != len(gaps)-1) {
+		if err != nil || !manual && (log.at.Load() != 0 || int(log.after.Load()) != len(gaps)-1) {
 			t.Fatalf("%v; of %d revisions %d were read ahead and %d later", err, len(gaps), log.after.Load(), log.at.Load())
 		}
 	})

@@ -9,9 +9,8 @@ import (
 	"muster/wire"
 )
 
-// This file has the conditional deletes and the conditional create, which write directly to the KV
-// bucket (a Log) and bypass the store's per-key queues. Each write is a compare-and-set:
-// Entry.Follows is the revision that the key must be at.
+// This file has the conditional deletes and the conditional create. They are compare-and-set writes
+// that go directly to the Log, and bypass the store's per-key queues.
 
 // RemoveAt deletes the document under key if it is at the given revision. removed is true if the
 // key is absent afterwards, even if another writer deleted it. It is false if the key holds a
@@ -46,14 +45,14 @@ func writeMarker(ctx context.Context, log Log, marker Entry) (removed bool, err 
 	maybeStored := false
 	_, err = withRetries(ctx, log, func(ctx context.Context) (uint64, error) {
 		revision, err := log.Write(ctx, []Entry{marker})
-		maybeStored = maybeStored || errors.Is(err, ErrUnacknowledged) // ErrUnsure: not acknowledged
+		maybeStored = maybeStored || errors.Is(err, ErrUnacknowledged)
 		return revision, err
 	})
 	if err == nil {
 		return true, nil
 	}
 	if _, conflict := errors.AsType[*Conflict](err); !conflict {
-		return false, markUnknownIf(err, maybeStored) // marks the outcome as unknown if maybeStored
+		return false, markUnknownIf(err, maybeStored)
 	}
 	// the conflict may be with an earlier attempt that was stored but not acknowledged
 	rev, err := Read(ctx, log, marker.Key)

@@ -22,14 +22,15 @@ func (d *lostAckLog) Write(ctx context.Context, entries []Entry) (uint64, error)
 	return revision, err
 }
 
-// Who creates a key and does not hear of it has created it, and does not look for another place for what is there.
-func TestCreate_KnowsItsOwnWriteAgain(t *testing.T) {
+// Create recognizes its own write after a lost acknowledgement, and does not mistake it for another
+// writer's value.
+func TestCreate_RecognizesItsUnacknowledgedWrite(t *testing.T) {
 	log := &lostAckLog{Memory: NewMemory(wire.BucketNetworks)}
 	revision, err := Create(t.Context(), log, "k", []byte("mine"))
 	if err != nil || revision != 1 {
 		t.Errorf("revision %d, %v; want 1", revision, err)
 	}
 	if revision, err = Create(t.Context(), log, "k", []byte("mine")); err != nil || revision != 0 {
-		t.Errorf("created over what is there: revision %d, %v", revision, err)
+		t.Errorf("created an existing key: revision %d, %v", revision, err)
 	}
 }

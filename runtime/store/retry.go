@@ -8,9 +8,9 @@ import (
 	"muster/wire"
 )
 
-// Timeouts for calls to a [Log], the interface to a KV bucket, chosen so that during an outage the
-// caller gets the error Unavailable within 2 s. Under overload they are extended by a multiple of
-// the current reply delay (see delayReporter).
+// Timeouts for calls to a [Log], chosen so that during an outage the caller gets the error
+// Unavailable within 2 s. Under overload they are extended by a multiple of the current reply delay
+// (see delayReporter).
 const (
 	attemptTimeout = 600 * time.Millisecond  // limit for one call
 	retryBudget    = 1400 * time.Millisecond // limit for all attempts of one operation
@@ -58,8 +58,7 @@ func withRetriesUntil[T any](ctx context.Context, log Log, deadline time.Time, c
 		attempt, cancel := context.WithTimeout(ctx, max(min(attemptTimeout, time.Until(deadline)), retryInterval)+2*delayOf(log))
 		result, err = call(attempt)
 		cancel()
-		// A compare-and-set conflict and a revision that is no longer stored (ErrGone) are not
-		// retried.
+		// A compare-and-set conflict and a revision that is no longer stored are not retried.
 		if _, conflict := errors.AsType[*Conflict](err); err == nil || conflict || isFinal(err) || errors.Is(err, ErrGone) {
 			return result, err
 		}
@@ -67,8 +66,7 @@ func withRetriesUntil[T any](ctx context.Context, log Log, deadline time.Time, c
 			// The caller's deadline passed before the first attempt timed out, perhaps because
 			// earlier conflicts used up the time. That is no evidence of a JetStream outage.
 			timeout := wire.Errorf(wire.DeadlineExceeded, "the deadline passed while waiting for the store").Because(err)
-			// After an unacknowledged write (ErrUnsure), the outcome is "unknown" instead of "not
-			// applied".
+			// After an unacknowledged write, the outcome is "unknown" instead of "not applied".
 			return result, markUnknownIf(timeout.With("outcome", wire.NotApplied), errors.Is(err, ErrUnacknowledged))
 		}
 		if overdue(log, deadline) || !Awaited(ctx) {

@@ -22,7 +22,7 @@ func (silentLog) Last(ctx context.Context, _ string) (Revision, error) {
 	return Revision{}, ctx.Err()
 }
 
-func TestRead_TellsOverloadFromAnOutage(t *testing.T) {
+func TestRead_DistinguishesOverloadFromAnOutage(t *testing.T) {
 	for _, tc := range []struct {
 		delay       time.Duration
 		want        wire.Code

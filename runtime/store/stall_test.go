@@ -135,20 +135,21 @@ func (s *stallScenario) advance(d time.Duration) {
 	}
 }
 
-// Two requests to two replicas, one of which is stopped at some time and goes on at some time, while callers give up and ask the other
-// replica: in every order, a change is stored only while somebody waits for it, a request with an id once, with one outcome.
-func TestStandstill_EveryOrder(t *testing.T) {
-	events := []string{"send a", "send b", "stop", "go on", "give up", "repeat a", "repeat b"}
+// Two requests go to two replicas. One replica is paused and later resumed, while callers time out
+// and retry on the other. In every order of these events, a change is stored only while its caller
+// is waiting, and a request with an id is applied once and has one outcome.
+func TestStall_EveryOrder(t *testing.T) {
+	events := []string{"send a", "send b", "pause", "resume", "timeout", "repeat a", "repeat b"}
 	orders := 0
 	permute(events, func(order []string) {
 		at := func(event string) int { return slices.Index(order, event) }
-		if at("stop") > at("go on") || at("send a") > at("repeat a") || at("send b") > at("repeat b") {
+		if at("pause") > at("resume") || at("send a") > at("repeat a") || at("send b") > at("repeat b") {
 			return
 		}
 		orders++
 		for _, id := range []string{"", "id"} {
-			for _, known := range []bool{false, true} { // else the replica is stopped while it reads
-				synctest.Test(t, func(t *testing.T) { runStallScenario(t, order, id, known) })
+			for _, cached := range []bool{false, true} { // without a cached document, the replica is paused during its read
+				synctest.Test(t, func(t *testing.T) { runStallScenario(t, order, id, cached) })
 			}
 		}
 	})
@@ -176,23 +177,23 @@ func runStallScenario(t *testing.T, order []string, id string, cached bool) {
 	for _, event := range order {
 		what, name, _ := strings.Cut(event, " ")
 		switch what {
-		case "send": // a goes to the one that is stopped, b to the other
+		case "send": // a goes to the replica that gets paused, and b to the other
 			s.send(name, int(name[0]-'a'), idOf(name))
 			if !cached {
-				s.replicas[0].handleQueued() // it is taken off the queue at once
+				s.replicas[0].handleQueued() // the request is dequeued immediately
 			}
 		case "repeat":
 			s.send(name, 1-int(name[0]-'a'), idOf(name))
-		case "stop":
+		case "pause":
 			s.replicas[0].setPaused(true)
-		case "go":
+		case "resume":
 			s.replicas[0].setPaused(false)
-		case "give":
+		case "timeout":
 			s.advance(longWait)
 		}
 	}
 	s.advance(longWait)
-	s.check(t, fmt.Sprintf("%q, id %q, known %t", order, id, cached))
+	s.check(t, fmt.Sprintf("%q, id %q, cached %t", order, id, cached))
 }
 
 // check verifies that each change was stored while its caller was waiting, that no change was lost,
@@ -215,7 +216,7 @@ func (s *stallScenario) check(t *testing.T, order string) {
 				return !r.Time.Before(sent) && r.Time.Sub(sent) <= callerTimeout+ageTolerance
 			})
 			if n > before[name] && !waited {
-				t.Errorf("%s: %s is stored when nobody waits for it", order, name)
+				t.Errorf("%s: %s is stored although no caller is waiting", order, name)
 			}
 		}
 		for name, n := range before {
@@ -229,8 +230,8 @@ func (s *stallScenario) check(t *testing.T, order string) {
 		return
 	}
 	for name := range s.sent {
-		if told := slices.Compact(s.replies[name]); before[name] > 1 || len(told) > 1 {
-			t.Errorf("%s: %s took effect %d times, and its callers were told %q", order, name, before[name], told)
+		if replies := slices.Compact(s.replies[name]); before[name] > 1 || len(replies) > 1 {
+			t.Errorf("%s: %s took effect %d times, and its callers got %q", order, name, before[name], replies)
 		}
 	}
 }

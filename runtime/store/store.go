@@ -3,8 +3,7 @@
 // A [Store] holds documents of one type in a key-value bucket, one document per key. Start with
 // [Store.Update], which applies a pure function to a document and returns once the result is stored
 // or turns out to be unchanged. [Store.View] reads a document, and [Log] is the interface to the
-// bucket. Below, "leader" is the NATS server that leads the bucket's stream, and "replica" is a
-// Muster process.
+// bucket. In this package, the leader is the NATS server that leads the bucket's stream.
 //
 // The store guarantees the following:
 //
@@ -71,8 +70,7 @@ type Codec[D any] struct {
 type Change[D any] func(doc D, rev uint64) (changed bool, err error)
 
 // Origin describes the request behind a change. It is used to recognize a caller's retries and to
-// fill in the headers of the new revision, which becomes an event if [Config.EventType] is set. A
-// trigger is a request that arrives through a stream and has no caller waiting for a reply.
+// fill in the headers of the new revision, which becomes an event if [Config.EventType] is set.
 type Origin struct {
 	RequestID string // Muster-Request-Id header, or derived from a trigger's source and id; may be empty
 	MemoKey   string // key of the idempotency record; empty for a request without an id
@@ -116,15 +114,14 @@ type Config struct {
 	Log       func(msg string, args ...any) // not used by the store
 }
 
-// IdempotencyTTL is the default lifetime of an idempotency record, which holds the outcome of a request
-// with an id.
+// IdempotencyTTL is the default lifetime of an idempotency record.
 const IdempotencyTTL = 10 * time.Minute
 
 // TriggerWindow is how long after its first attempt a trigger may be attempted again.
 const TriggerWindow = 24 * time.Hour
 
-// TriggerIdempotencyTTL is the lifetime of a trigger's idempotency record. It exceeds TriggerWindow by a
-// margin for clock skew.
+// TriggerIdempotencyTTL is the lifetime of a trigger's idempotency record. It exceeds TriggerWindow
+// by a margin for clock skew.
 const TriggerIdempotencyTTL = TriggerWindow + time.Hour
 
 func (c Config) withDefaults() Config {
@@ -204,8 +201,8 @@ type Position struct {
 	Last     uint64 // latest revision of the key: the document's, or that of the tombstone that deleted it
 }
 
-// Decision is the decision that the callback of [Store.UpdateAlone] or [Store.DecideThen] makes about
-// a document. The zero value leaves the stored document unchanged.
+// Decision is what the callback of [Store.UpdateAlone] or [Store.DecideThen] wants done with a
+// document. The zero value leaves the stored document unchanged.
 type Decision struct {
 	Changed bool              // write the modified document
 	Removed bool              // replace the document with a tombstone, whose event has no data
@@ -236,7 +233,7 @@ func (s *Store[D]) DecideThen(ctx context.Context, key string, origin Origin, de
 // submit queues w, a pending change, and arranges for w.abandon to fail it with a timeout error
 // when its context ends.
 func (s *Store[D]) submit(key string, w *waiter[D]) {
-	if !Awaited(w.ctx) { // the caller has already stopped waiting
+	if !Awaited(w.ctx) {
 		w.abandon()
 		return
 	}

@@ -9,11 +9,9 @@ import (
 	"muster/wire"
 )
 
-// This file implements linearizable reads of documents, the decoded values of keys. A cached
-// document is returned once the leader (the NATS server that leads the bucket's stream) has
-// confirmed that it is current; one confirmation request covers all keys. A document that is not
-// cached or not confirmed is fetched from the leader, with one fetch for all waiting readers of its
-// key.
+// This file implements linearizable reads of documents. A cached document is returned once the leader
+// has confirmed that it is current; one confirmation request covers all keys. A document that is not
+// cached or not confirmed is fetched from the leader, with one fetch for all waiting readers of its key.
 
 // viewer is a pending call of [Store.ViewThen].
 type viewer[D any] struct {
@@ -23,8 +21,8 @@ type viewer[D any] struct {
 	finished atomic.Bool
 }
 
-// View reads the document under key. The result is at least as recent as any result that any Muster
-// process returned before View was called. Its Revision is 0 if the key is absent.
+// View reads the document under key. The result is at least as recent as any result that any replica
+// returned before View was called. Its Revision is 0 if the key is absent.
 func (s *Store[D]) View(ctx context.Context, key string) (Result[D], error) {
 	return wait(func(callback func(Result[D], error)) { s.ViewThen(ctx, key, callback) })
 }
@@ -36,7 +34,6 @@ func (s *Store[D]) ViewThen(ctx context.Context, key string, callback func(Resul
 	v.stop = afterDone(ctx, func() {
 		v.finish(Result[D]{}, wire.Errorf(wire.DeadlineExceeded, "the store did not reply in time").With("outcome", wire.NotApplied))
 	})
-	// The epoch changes when cached reads may have become invalid, as after a lost connection.
 	if s.cache.get(key, s.log.Epoch()) == nil {
 		s.enqueueRead(v)
 		return

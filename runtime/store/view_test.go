@@ -28,9 +28,9 @@ func (l *lostConfirmLog) Confirm(then func(func(string, uint64) bool)) {
 	l.Memory.Confirm(then)
 }
 
-// Those who ask while a question is lost wait for another one, however they come.
-func TestView_ALostQuestionHoldsUpOnlyItsOwn(t *testing.T) {
-	for name, later := range map[string]time.Duration{"while it looks well": time.Millisecond, "when it is slow": 200 * time.Millisecond} {
+// A lost confirmation delays only the reads that it covers. Later reads get another one.
+func TestView_LostConfirmationDoesNotDelayLaterReads(t *testing.T) {
+	for name, later := range map[string]time.Duration{"before it counts as slow": time.Millisecond, "after it counts as slow": 200 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				l := &lostConfirmLog{Memory: NewMemory("b")}
@@ -44,7 +44,7 @@ func TestView_ALostQuestionHoldsUpOnlyItsOwn(t *testing.T) {
 				began := time.Now()
 				go func() {
 					if r, err := s.View(ctx, "k"); err != nil || *r.Doc != "v" {
-						t.Errorf("the first: %v, %v", r, err)
+						t.Errorf("the first view: %v, %v", r, err)
 					}
 					first <- time.Since(began)
 				}()
@@ -55,17 +55,17 @@ func TestView_ALostQuestionHoldsUpOnlyItsOwn(t *testing.T) {
 						t.Errorf("%v, %v", r, err)
 					}
 					if took := time.Since(asked); took > slowConfirm {
-						t.Errorf("it took %v", took)
+						t.Errorf("a later view took %v", took)
 					}
 				}
 				if took := <-first; took < 600*time.Millisecond {
-					t.Errorf("the first took %v, its question was not lost", took)
+					t.Errorf("the first view took %v, so its confirmation was not lost", took)
 				}
 				synctest.Wait()
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				if len(s.confirmers) > 0 || len(s.viewers) > 0 {
-					t.Errorf("%d rounds go on, %d wait", len(s.confirmers), len(s.viewers))
+					t.Errorf("%d confirmers and %d viewers remain", len(s.confirmers), len(s.viewers))
 				}
 			})
 		})

@@ -9,9 +9,8 @@ import (
 	"muster/wire"
 )
 
-// This file tracks an update of a document (the decoded value of a KV key) from the time it is
-// queued until its caller has an outcome, and decides whether that caller is still waiting. A
-// conflict is a failed compare-and-set write.
+// This file tracks an update from the time it is queued until its caller has an outcome, and decides
+// whether that caller is still waiting.
 
 // Stages of a waiter. It normally passes through them in order, and returns to stageQueued after a
 // conflict.
@@ -43,7 +42,7 @@ type waiter[D any] struct {
 	result      Result[D]
 	err         error
 	changed     bool       // whether the change modified the document in the current attempt
-	verdict     Decision   // result of decide in the current attempt
+	decision    Decision   // result of decide in the current attempt
 	rejection   error      // why the change was rejected in the current attempt; usually the error from change or decide
 	duplicateOf *waiter[D] // earlier waiter in the group with the same request id and body
 
@@ -56,8 +55,8 @@ func (w *waiter[D]) apply(doc D, base *cachedDoc[D]) {
 		w.changed, w.rejection = w.change(doc, base.revision)
 		return
 	}
-	w.verdict, w.rejection = w.decide(doc, Position{Revision: base.revision, Last: base.last})
-	w.changed = w.verdict.Changed || w.verdict.Removed
+	w.decision, w.rejection = w.decide(doc, Position{Revision: base.revision, Last: base.last})
+	w.changed = w.decision.Changed || w.decision.Removed
 }
 
 // markGrouped and markSent move w to the next stage. They return false if the caller has stopped
@@ -90,9 +89,9 @@ func (w *waiter[D]) modifiesDoc() bool {
 	return w.changed && w.rejection == nil && w.duplicateOf == nil
 }
 
-// needsOutcomeLookup reports whether w was rejected and has an idempotency key (MemoKey). w may
-// then be a retry of a request that already succeeded, and is rejected only because of that
-// success. The store must look for the earlier outcome, and return that instead of the rejection.
+// needsOutcomeLookup reports whether w was rejected and has a request id. w may then be a retry of a
+// request that already succeeded, and is rejected only because of that success. The store must look
+// for the earlier outcome, and return that instead of the rejection.
 func (w *waiter[D]) needsOutcomeLookup() bool { return w.rejection != nil && w.origin.MemoKey != "" }
 
 // finish records the outcome and delivers it to the caller, if the caller is still waiting.

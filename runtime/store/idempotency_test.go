@@ -7,22 +7,22 @@ import (
 	"time"
 )
 
-// A retry whose first attempt is remembered has every copy of its group's write refused. When the first copy gets no answer
-// either, that must not be taken for a write which may still arrive.
-func TestPursue_AnEarlierMemoIsNoWriteUnderWay(t *testing.T) {
+// The server rejects every copy of a write that contains a retry whose idempotency record exists. If the
+// first copy also gets no reply, the store must not treat the write as one that may still arrive.
+func TestResolveFailure_EarlierIdempotencyRecordSupersedesTheWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory("b")
 		first, second := New(m, textCodec, Config{}), New(m, textCodec, Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		add := func(digit string) Change[*string] { // a number is JSON, too
+		add := func(digit string) Change[*string] { // digits keep the document valid JSON
 			return func(d *string, _ uint64) (bool, error) { *d += digit; return true, nil }
 		}
-		old := Origin{RequestID: "x", Digest: "aa", MemoKey: "_memo.x"}
+		old := Origin{RequestID: "x", Digest: "aa", MemoKey: "_req.x"}
 		if _, err := first.Update(ctx, "k", old, add("1")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := second.View(ctx, "k"); err != nil { // so that it has a base
+		if _, err := second.View(ctx, "k"); err != nil { // caches a base
 			t.Fatal(err)
 		}
 		type outcome struct {
@@ -40,7 +40,7 @@ func TestPursue_AnEarlierMemoIsNoWriteUnderWay(t *testing.T) {
 			if op != "write" {
 				return nil
 			}
-			if writes++; writes == 1 { // the write of "a": the others wait behind it, and go together
+			if writes++; writes == 1 { // the write of "a"; the others queue behind it, as one group
 				time.Sleep(time.Millisecond)
 			} else if writes == 2 {
 				return ErrUnacknowledged
@@ -56,19 +56,19 @@ func TestPursue_AnEarlierMemoIsNoWriteUnderWay(t *testing.T) {
 			}
 		}
 		if r, err := second.View(ctx, "k"); err != nil || *r.Doc != "123" {
-			t.Errorf("stored is %q, %v", *r.Doc, err)
+			t.Errorf("the document is %q, %v", *r.Doc, err)
 		}
 		if writes > 5 {
-			t.Errorf("it was written %d times", writes)
+			t.Errorf("%d writes were sent", writes)
 		}
 	})
 }
 
-// What was put by hand may have a member twice, also in the copy that a memo has of it.
-func TestRecall_ARecordWithAMemberTwice(t *testing.T) {
+// A manually written record may have a duplicate field, which its idempotency record then copies.
+func TestRecall_AcceptsADuplicateField(t *testing.T) {
 	m := NewMemory("b")
 	m.Put("k", []byte(`{"note":1,"note":2}`))
-	from := Origin{RequestID: "x", Digest: "aa", MemoKey: "_memo.x"}
+	from := Origin{RequestID: "x", Digest: "aa", MemoKey: "_req.x"}
 	for range 2 {
 		r, err := New(m, textCodec, Config{}).Update(t.Context(), "k", from, func(d *string, _ uint64) (bool, error) {
 			*d = `{"state":"up","note":1,"note":2}`

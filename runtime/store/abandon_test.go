@@ -80,19 +80,19 @@ func changesNothing(*string, uint64) (bool, error) { return false, nil }
 
 func outcome(err error) any { return wire.AsError(err).Details["outcome"] }
 
-// Requests with an id that lost a race ask what became of an earlier attempt, all at once; and not at all where the server says that
-// it was the record which somebody else had written.
-func TestStore_ALostRaceCostsOneRead(t *testing.T) {
-	for _, dumb := range []bool{false, true} {
-		log := &slowReads{latency: 10 * time.Millisecond, hideRevision: dumb}
+// After a conflict, requests with an id look up their idempotency records concurrently. They skip
+// that if the server reports that the conflict was on the document.
+func TestStore_ConflictCostsOneRoundOfReads(t *testing.T) {
+	for _, hideRevision := range []bool{false, true} {
+		log := &slowReads{latency: 10 * time.Millisecond, hideRevision: hideRevision}
 		withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 			log.rivalBefore = log.writes + 2
 			const n = 100
 			done := make(chan error, n+1)
 			then := func(_ Result[*string], err error) { done <- err }
-			s.UpdateThen(t.Context(), "k", Origin{}, appends("1"), then) // the others wait behind it
+			s.UpdateThen(t.Context(), "k", Origin{}, appends("1"), then) // the others queue behind it
 			for i := range n {
-				from := Origin{RequestID: fmt.Sprint(i), Digest: "aa", MemoKey: fmt.Sprint("_memo.", i)}
+				from := Origin{RequestID: fmt.Sprint(i), Digest: "aa", MemoKey: fmt.Sprint("_req.", i)}
 				s.UpdateThen(t.Context(), "k", from, appends("2"), then)
 			}
 			began := time.Now()
@@ -102,21 +102,21 @@ func TestStore_ALostRaceCostsOneRead(t *testing.T) {
 				}
 			}
 			if took := time.Since(began); took > 200*time.Millisecond || log.writes < log.rivalBefore {
-				t.Errorf("dumb %t: it took %v", dumb, took)
+				t.Errorf("hideRevision %t: the changes took %v", hideRevision, took)
 			}
-			if got := log.idempotencyReads.Load(); !dumb && got != 0 {
-				t.Errorf("%d outcomes were looked for, though the record was in the way", got)
+			if got := log.idempotencyReads.Load(); !hideRevision && got != 0 {
+				t.Errorf("%d idempotency records were read, although the conflict was on the document", got)
 			}
 		})
 	}
 }
 
-// Who gives up while the leader is only asked is told that nothing was changed.
-func TestStore_NothingSentIsNothingUnknown(t *testing.T) {
+// A caller that times out during a read from the leader gets the outcome not_applied.
+func TestStore_TimeoutDuringAReadIsNotApplied(t *testing.T) {
 	log := &slowReads{}
 	withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 		log.latency = 500 * time.Millisecond
-		for name, change := range map[string]Change[*string]{"a change that changes nothing": changesNothing, "a refused one": func(*string, uint64) (bool, error) {
+		for name, change := range map[string]Change[*string]{"a no-op": changesNothing, "a rejected change": func(*string, uint64) (bool, error) {
 			return true, errors.New("no")
 		}} {
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -129,14 +129,14 @@ func TestStore_NothingSentIsNothingUnknown(t *testing.T) {
 	})
 }
 
-// The leader is asked for nobody.
+// The store does not read from the leader for a group whose callers have all stopped waiting.
 func TestStore_AGroupWithoutCallersReadsNothing(t *testing.T) {
 	log := &slowReads{}
 	withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 		waits := true
 		ctx := While(t.Context(), func() bool { return waits })
 		_, err := s.Update(ctx, "k", Origin{}, func(*string, uint64) (bool, error) {
-			waits = false // the process is stopped, and goes on
+			waits = false // as if the process were suspended past the deadline
 			return false, nil
 		})
 		if outcome(err) != wire.NotApplied || log.reads.Load() != 0 {
@@ -145,10 +145,11 @@ func TestStore_AGroupWithoutCallersReadsNothing(t *testing.T) {
 	})
 }
 
-// Nor is it for a group that lost a race while its callers gave up, and whose earlier outcomes would be looked for.
-func TestStore_ALostRaceOfNobodyReadsNothing(t *testing.T) {
-	for _, dumb := range []bool{false, true} {
-		log := &slowReads{hideRevision: dumb}
+// After a conflict, the store reads neither the document nor idempotency records for callers that
+// have stopped waiting.
+func TestStore_AbandonedConflictReadsNothing(t *testing.T) {
+	for _, hideRevision := range []bool{false, true} {
+		log := &slowReads{hideRevision: hideRevision}
 		withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 			log.rivalBefore = log.writes + 1
 			waits := true
@@ -156,19 +157,19 @@ func TestStore_ALostRaceOfNobodyReadsNothing(t *testing.T) {
 				waits = waits && op != "write"
 				return nil
 			})
-			from := Origin{RequestID: "x", Digest: "aa", MemoKey: "_memo.x"}
+			from := Origin{RequestID: "x", Digest: "aa", MemoKey: "_req.x"}
 			_, err := s.Update(While(t.Context(), func() bool { return waits }), "k", from, appends("1"))
 			if wire.AsError(err).Code != wire.Contended || log.reads.Load() != 0 || log.idempotencyReads.Load() != 0 {
-				t.Errorf("dumb %t: %v, after %d reads of records and %d of outcomes", dumb, err, log.reads.Load(), log.idempotencyReads.Load())
+				t.Errorf("hideRevision %t: %v, after %d reads of records and %d of idempotency records", hideRevision, err, log.reads.Load(), log.idempotencyReads.Load())
 			}
 		})
 	}
 }
 
-// A change whose caller gave up before it could be written is left out of what is written then, whatever kept it: a lost race, or a
-// leader that took nothing.
-func TestStore_WhatNobodyWaitsForIsNotWritten(t *testing.T) {
-	for name, failure := range map[string]error{"a lost race": &Conflict{}, "no leader": errors.New("nobody there")} {
+// A change whose caller has stopped waiting is omitted from the next attempt, whether the previous
+// one failed with a conflict or for lack of a leader.
+func TestStore_AbandonedChangeIsNotWritten(t *testing.T) {
+	for name, failure := range map[string]error{"a conflict": &Conflict{}, "no leader": errors.New("no responders")} {
 		log := &slowReads{}
 		withCachedStore(t, log, func(t *testing.T, s *Store[*string]) {
 			waits, writes := true, 0
@@ -179,7 +180,7 @@ func TestStore_WhatNobodyWaitsForIsNotWritten(t *testing.T) {
 				}
 				switch writes++; writes {
 				case 1:
-					<-hold // the others gather behind it
+					<-hold // the others queue behind it
 				case 2:
 					waits = false
 					return failure
@@ -192,7 +193,7 @@ func TestStore_WhatNobodyWaitsForIsNotWritten(t *testing.T) {
 			synctest.Wait()
 			s.UpdateThen(While(t.Context(), func() bool { return waits }), "k", Origin{}, appends("x"), func(_ Result[*string], err error) {
 				if err == nil {
-					t.Errorf("%s: it was written", name)
+					t.Errorf("%s: the abandoned change was written", name)
 				}
 				done <- nil
 			})
@@ -204,14 +205,14 @@ func TestStore_WhatNobodyWaitsForIsNotWritten(t *testing.T) {
 				}
 			}
 			if r, err := s.View(t.Context(), "k"); err != nil || strings.Contains(*r.Doc, "x") || *r.Doc != "012" {
-				t.Errorf("%s: stored is %q, %v", name, *r.Doc, err)
+				t.Errorf("%s: the document is %q, %v", name, *r.Doc, err)
 			}
 		})
 	}
 }
 
-// What is written without a store, too: markers and keys of their own.
-func TestAwaited_IsAskedBeforeEveryWrite(t *testing.T) {
+// Writes that bypass the queues, such as tombstones and creates, check Awaited too.
+func TestAwaited_IsCheckedBeforeEveryWrite(t *testing.T) {
 	m := NewMemory("b")
 	m.Put("k", []byte("1"))
 	s := New(Log(m), textCodec, Config{})
@@ -226,11 +227,11 @@ func TestAwaited_IsAskedBeforeEveryWrite(t *testing.T) {
 		}
 	}
 	if r, _ := m.Last(t.Context(), "k"); string(r.Value) != "1" {
-		t.Errorf("stored is %q", r.Value)
+		t.Errorf("the document is %q", r.Value)
 	}
 	derived, cancel := context.WithTimeout(gone, time.Hour)
 	defer cancel()
 	if Awaited(derived) || Awaited(While(derived, func() bool { return true })) || !Awaited(t.Context()) {
-		t.Error("a context that is derived does not know")
+		t.Error("a derived context does not inherit the condition")
 	}
 }
