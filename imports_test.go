@@ -1,13 +1,10 @@
 package muster
 
 import (
-	"bytes"
 	"cmp"
 	"go/parser"
 	"go/token"
-	"io/fs"
 	"maps"
-	"os"
 	"path"
 	"regexp"
 	"strings"
@@ -38,7 +35,7 @@ const (
 		edge/sled/distribution.go edge/sled/trial.go`
 	sharedByCommands = `cmd/muster/cli cmd/muster/connection cmd/muster/screen cmd/muster/glance cmd/muster/board/...
 		cmd/muster/call/*/... cmd/muster/internal/cmdline cmd/muster/internal/progress cmd/muster/internal/prompt
-		cmd/muster/internal/ship `
+		cmd/muster/internal/ship cmd/muster/internal/caller cmd/muster/internal/cmdio cmd/muster/internal/precheck `
 	outsideCmd = "... !cmd/... "
 )
 
@@ -67,7 +64,8 @@ var importRules = []importRule{
 	{in: "cmd/muster/cli", tests: true, only: "cmd/muster/cli cmd/muster/internal/cmdline internal/exit internal/version", why: "cli is the framework of all commands"},
 	{in: "cmd/muster/functions cmd/muster/perms", only: outsideCmd + "cmd/muster/cli", why: "connection imports perms"},
 	{in: "cmd/muster/connection", only: outsideCmd + "cmd/muster/cli cmd/muster/perms", why: "every command imports connection"},
-	{in: "cmd/muster/*/... !cmd/muster/connection", only: outsideCmd + sharedByCommands, why: "a command never imports another command"},
+	{in: "cmd/muster/call/deprecated.go", only: "cmd/muster/internal/apply", why: "it keeps a released name"},
+	{in: "cmd/muster/*/... !cmd/muster/connection !cmd/muster/call/deprecated.go", only: outsideCmd + sharedByCommands, why: "a command never imports another command"},
 
 	// NATS and randomness are passed in.
 	{in: "functions/... !functions/resolve/watch.go", neverOutside: natsClient + "github.com/nats-io/jsm.go/... github.com/synadia-io/... github.com/cloudevents/sdk-go/protocol/...", why: "runtime gives a function its requests, store and clock"},
@@ -134,7 +132,6 @@ func whyForbidden(file, imported string) string {
 	return ""
 }
 
-// TestImports checks every Go file, whatever its build tags or module.
 func TestImports(t *testing.T) {
 	unusedPatterns := map[string]bool{}
 	for _, rule := range importRules {
@@ -142,43 +139,24 @@ func TestImports(t *testing.T) {
 			unusedPatterns[strings.TrimPrefix(pattern, "!")] = true
 		}
 	}
-	err := fs.WalkDir(os.DirFS("."), ".", func(file string, entry fs.DirEntry, err error) error {
-		if err != nil || file == "." {
-			return err
-		}
-		if name := entry.Name(); entry.IsDir() && (name[0] == '.' || name == "testdata" || name == "node_modules" || isUsersModule(file)) {
-			return fs.SkipDir
-		}
-		if path.Ext(file) != ".go" {
-			return nil
-		}
+	for _, file := range goFiles(t) {
 		maps.DeleteFunc(unusedPatterns, func(pattern string, _ bool) bool {
 			used, _ := match(pattern, path.Dir(file), file)
 			return used
 		})
 		source, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.ImportsOnly)
 		if err != nil {
-			return err
+			t.Fatal(err)
 		}
 		for _, spec := range source.Imports {
 			if why := whyForbidden(file, strings.Trim(spec.Path.Value, `"`)); why != "" {
 				t.Errorf("%s must not import %s: %s", file, spec.Path.Value, why)
 			}
 		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 	for pattern := range unusedPatterns {
 		t.Errorf("no file matches %s; update importRules", pattern)
 	}
-}
-
-// isUsersModule reports whether `muster new function` has written dir, as it does for a reader of the README.
-func isUsersModule(dir string) bool {
-	goMod, _ := os.ReadFile(path.Join(dir, "go.mod"))
-	return bytes.HasPrefix(goMod, []byte("module functions/"))
 }
 
 func TestImports_RulesRefuse(t *testing.T) {
