@@ -4,9 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-json-experiment/json"
-
 	"muster/edge/hive/internal/plan"
+	"muster/internal/fleet"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -28,8 +27,8 @@ func (h *Hive) watchForDuplicate(ctx context.Context) {
 	h.tasks.Go(func() {
 		defer timer.Stop()
 		h.Bus.Follow(ctx, wire.BucketReported, h.Name, func(s runtime.Observation) {
-			var r plan.ReportOrigin
-			if json.Unmarshal(s.Revision.Value, &r) == nil {
+			if report, err := fleet.DecodeReport(s.Revision.Value); err == nil {
+				r := plan.ReportOrigin{Process: report.Process, ReportedAt: report.ReportedAt, Problem: report.Problem}
 				h.post(ctx, func() {
 					if problem := h.plan.ObserveReport(r, s.Revision.Time, h.now()); problem != "" {
 						h.Log.Error("duplicate hive: another process reports under this name", "problem", problem)

@@ -10,6 +10,7 @@ import (
 
 	"muster/edge/hive/internal/plan"
 	"muster/internal/ctxtime"
+	"muster/internal/fleet"
 	"muster/runtime"
 	"muster/runtime/store"
 	"muster/wire"
@@ -133,13 +134,13 @@ func (c Config) readLastReport(ctx context.Context) (_ wire.Report, permitted bo
 	warned := false
 	for attempts := 0; ; {
 		last, err := c.Bus.Last(ctx, wire.BucketReported, c.Name)
-		var r wire.Report
+		r := &wire.Report{}
 		if err == nil && !last.Absent() {
-			err = json.Unmarshal(last.Value, &r)
+			r, err = fleet.DecodeReport(last.Value)
 			attempts = maxLastReportAttempts // retrying cannot fix a report that does not decode
 		}
 		if err == nil {
-			return r, true
+			return *r, true
 		}
 		if errors.Is(err, runtime.ErrNotPermitted) {
 			attempts = maxLastReportAttempts

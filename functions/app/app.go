@@ -38,7 +38,7 @@ type function struct {
 	bucket    *runtime.Bucket
 	records   *store.Store[*machine.App]
 	catalog   *catalog
-	cache     atomic.Pointer[fleet]
+	cache     atomic.Pointer[fleetCache]
 	preferred atomic.Bool   // this replica should run the reconcile loop
 	changed   chan struct{} // wakes that loop after an op has changed an app
 }
@@ -168,14 +168,14 @@ func (f *function) plan(ctx context.Context, r *runtime.Request[wire.AppApply]) 
 	if err != nil {
 		return nil, err
 	}
-	after, fleet := stored.Doc.Clone(), f.fleet()
+	after, cache := stored.Doc.Clone(), f.fleet()
 	if err := after.Apply(r.Body, pinned, "plan", machine.Caller{Now: f.now()}); err != nil {
 		return nil, err
 	}
-	if err := fleet.sync(ctx); err != nil {
+	if err := cache.sync(ctx); err != nil {
 		return nil, err
 	}
-	return machine.Plan(stored.Doc, after, fleet.observe(name, after.Select, nil, f.catalog.latestRestore(), f.now())), nil
+	return machine.Plan(stored.Doc, after, cache.observe(name, after.Select, nil, f.catalog.latestRestore(), f.now())), nil
 }
 
 // pin adds the newest version to config's references to secrets, and fails if one does not exist.

@@ -12,28 +12,27 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-
 	"muster/functions/app/internal/machine"
 	"muster/internal/ctxtime"
-	"muster/internal/insync"
+	"muster/internal/fleet"
+	"muster/internal/fleet/packed"
 	"muster/runtime"
 	"muster/runtime/index"
 	"muster/runtime/spec"
 	"muster/wire"
 )
 
-// fleet is an in-memory copy of what apps need from the hives' declarations, labels and reports. It
+// fleetCache is an in-memory copy of what apps need from the hives' declarations, labels and reports. It
 // reads nothing until it is first synced, so a replica without apps does not pay for it.
-type fleet struct {
+type fleetCache struct {
 	declarations, labels, reports *index.Index
 	used                          atomic.Bool
 
-	mu      sync.Mutex
-	hives   map[string]*hive
-	sorted  []*hive                         // nil after a hive was added or dropped
-	configs map[wire.Config]describedConfig // most hives have the same few configs
+	mu       sync.Mutex
+	hives    map[string]*hive
+	sorted   []*hive                     // nil after a hive was added or dropped
+	configs  map[string]*describedConfig // most hives have the same few configs
+	features []string                    // of the latest report, shared with the reports that have the same
 }
 
 type hive struct {
@@ -41,7 +40,8 @@ type hive struct {
 
 	revision   uint64 // of the declaration; 0 if there is none
 	unreadable bool
-	agents     []declaredAgent
+	agents     packed.Declaration
+	entries    []declaredEntry // one for each of agents, in the same order
 	// If the hive was removed, labels up to this revision are left over from before. See
 	// [wire.HeaderCELabels].
 	removedLabels uint64
@@ -52,11 +52,9 @@ type hive struct {
 	report *report // nil if there is none
 }
 
-type declaredAgent struct {
-	name string
-	insync.Declared
-	config machine.Config
-	since  time.Time // when the entry last changed, or else when the copy first read it
+type declaredEntry struct {
+	config *describedConfig
+	since  int64 // when the entry last changed, or else when the copy first read it, in Unix ns
 }
 
 type describedConfig struct {
@@ -67,32 +65,32 @@ type describedConfig struct {
 const maxCachedConfigs = 1024
 
 type report struct {
-	storedAt time.Time
-	follows  uint64
-	problem  string
-	features []string
-	agents   []reportedAgent
+	storedAt   time.Time
+	unreadable bool
+	follows    uint64
+	problem    string
+	features   []string
+	agents     packed.Report
+	details    []agentDetails // only of the agents that have any
 }
 
-type reportedAgent struct {
-	name string
-	insync.Reported
-	stateAge          time.Duration // at the time of the report
+type agentDetails struct {
+	name              string
 	starting, held    bool
 	restarts, crashes int
 	lastExit, notice  string
 }
 
-func newFleet(bus *runtime.Bus) *fleet {
-	f := &fleet{hives: map[string]*hive{}, configs: map[wire.Config]describedConfig{}}
+func newFleet(bus *runtime.Bus) *fleetCache {
+	f := &fleetCache{hives: map[string]*hive{}, configs: map[string]*describedConfig{}}
 	f.declarations = index.New(bus.Bucket(spec.Wanted), f.updater(f.setDeclaration))
 	f.labels = index.New(bus.Bucket(spec.Labels), f.updater(setLabels))
-	f.reports = index.New(bus.Bucket(spec.Reported), f.updater(setReport))
+	f.reports = index.New(bus.Bucket(spec.Reported), f.updater(f.setReport))
 	return f
 }
 
 // fleet returns this replica's copy of the fleet.
-func (f *function) fleet() *fleet {
+func (f *function) fleet() *fleetCache {
 	current := f.cache.Load()
 	current.used.Store(true)
 	return current
@@ -109,7 +107,7 @@ func (f *function) evictIdleFleet(ctx context.Context) {
 
 // sync reads the buckets in the order that [machine.Observation] requires. Reports come first, so that
 // none refers to a declaration that is not read yet.
-func (f *fleet) sync(ctx context.Context) error {
+func (f *fleetCache) sync(ctx context.Context) error {
 	for _, idx := range []*index.Index{f.reports, f.declarations, f.labels} {
 		if err := idx.Sync(ctx); err != nil {
 			return err
@@ -119,7 +117,7 @@ func (f *fleet) sync(ctx context.Context) error {
 }
 
 // updater returns an index's callback, which applies set to the hive of each revision.
-func (f *fleet) updater(set func(*hive, wire.Revision)) func(wire.Revision) {
+func (f *fleetCache) updater(set func(*hive, wire.Revision)) func(wire.Revision) {
 	return func(r wire.Revision) {
 		if !wire.ValidName(r.Key) {
 			return
@@ -138,73 +136,75 @@ func (f *fleet) updater(set func(*hive, wire.Revision)) func(wire.Revision) {
 	}
 }
 
-func (f *fleet) setDeclaration(h *hive, r wire.Revision) {
-	before := h.agents
-	h.revision, h.unreadable, h.agents, h.removedLabels = 0, false, nil, 0
+func (f *fleetCache) setDeclaration(h *hive, r wire.Revision) {
+	before := *h
+	h.revision, h.unreadable, h.agents, h.entries, h.removedLabels = 0, false, "", nil, 0
 	if r.Absent() {
 		h.removedLabels, _ = strconv.ParseUint(r.First(wire.HeaderCELabels), 10, 64)
 		return
 	}
-	var record *struct {
-		Agents map[string]jsontext.Value `json:"agents"`
-	}
-	if h.revision, h.unreadable = r.Revision, json.Unmarshal(r.Value, &record) != nil || record == nil; h.unreadable {
-		return
-	}
-	for name, raw := range record.Agents {
-		var a struct {
-			State    wire.State  `json:"state"`
-			Config   wire.Config `json:"config"`
-			Replaces uint64      `json:"replaces"`
+	d, err := fleet.DecodeDeclaration(r.Value)
+	h.revision, h.unreadable, h.entries = r.Revision, err != nil, make([]declaredEntry, len(d.Agents))
+	agents := make([]byte, 0, 1024)
+	for i, a := range d.Agents {
+		config := f.describe(a.RawConfig)
+		agent := packed.Declared{Name: a.Name, Declared: fleet.Declared{State: a.State, ConfigHash: config.hash, Replaces: a.Replaces}}
+		agents, h.entries[i] = agent.Append(agents), declaredEntry{config, r.Time.UnixNano()}
+		if old, at := before.agents.Find(a.Name); at >= 0 && old == agent {
+			h.entries[i].since = before.entries[at].since
 		}
-		if json.Unmarshal(raw, &a) != nil || !a.State.Valid() {
-			a.State = ""
-		}
-		config := f.describe(a.Config)
-		agent := declaredAgent{name, insync.Declared{State: a.State, ConfigHash: config.hash, Replaces: a.Replaces}, config.Config, r.Time}
-		if i := slices.IndexFunc(before, func(b declaredAgent) bool { return b.name == name && b.Declared == agent.Declared }); i >= 0 {
-			agent.since = before[i].since
-		}
-		h.agents = append(h.agents, agent)
 	}
+	h.agents = packed.Declaration(agents)
 }
 
-func (f *fleet) describe(config wire.Config) describedConfig {
-	described, cached := f.configs[config]
-	if !cached {
+func (f *fleetCache) describe(raw []byte) *describedConfig {
+	described := f.configs[string(raw)]
+	if described == nil {
 		if len(f.configs) == maxCachedConfigs {
 			clear(f.configs)
 		}
-		described = describedConfig{config.Hash(), machine.DescribeConfig(config)}
-		f.configs[config] = described
+		config := wire.Config(raw)
+		described = &describedConfig{config.Hash(), machine.DescribeConfig(config)}
+		f.configs[string(config)] = described
 	}
 	return described
 }
 
 func setLabels(h *hive, r wire.Revision) {
-	var record wire.LabelRecord
-	if h.labels, h.labelsRevision = nil, 0; !r.Absent() && json.Unmarshal(r.Value, &record) == nil {
+	h.labels, h.labelsRevision = nil, 0
+	if record, err := fleet.DecodeLabels(r.Value); !r.Absent() && err == nil {
 		h.labels, h.labelsRevision = record.Labels, r.Revision
 	}
 }
 
-func setReport(h *hive, r wire.Revision) {
-	var decoded wire.Report
-	if h.report = nil; r.Absent() || json.Unmarshal(r.Value, &decoded) != nil {
+func (f *fleetCache) setReport(h *hive, r wire.Revision) {
+	if h.report = nil; r.Absent() {
 		return
 	}
-	h.report = &report{storedAt: r.Time, follows: decoded.WantedRevision, problem: shorten(decoded.Problem), features: decoded.Features}
-	for name, a := range decoded.Agents {
-		agent := reportedAgent{name: name, stateAge: math.MaxInt64, starting: a.Starting, held: a.Held}
-		agent.Reported = insync.Reported{State: a.State, ConfigHash: a.ConfigHash, Error: shorten(a.Error)}
+	decoded, err := fleet.DecodeReport(r.Value)
+	if h.report = (&report{storedAt: r.Time, unreadable: err != nil}); err != nil {
+		return
+	}
+	if !slices.Equal(f.features, decoded.Features) {
+		f.features = decoded.Features
+	}
+	h.report.follows, h.report.problem, h.report.features = decoded.WantedRevision, shorten(decoded.Problem), f.features
+	agents := make([]byte, 0, 1024)
+	for _, name := range slices.Sorted(maps.Keys(decoded.Agents)) {
+		a := decoded.Agents[name]
+		agent := packed.Reported{Name: name, Reported: fleet.Reported{State: a.State, ConfigHash: a.ConfigHash, Error: shorten(a.Error)}, StateAge: -1}
+		details := agentDetails{name: name, starting: a.Starting, held: a.Held}
 		if a.Observed != nil {
-			agent.restarts, agent.crashes, agent.lastExit, agent.notice = a.Restarts, a.Crashes, shorten(a.LastExit), shorten(a.Notice)
+			details.restarts, details.crashes, details.lastExit, details.notice = a.Restarts, a.Crashes, shorten(a.LastExit), shorten(a.Notice)
 			if a.Since != nil {
-				agent.stateAge = decoded.ReportedAt.Sub(*a.Since)
+				agent.StateAge = max(decoded.ReportedAt.Sub(*a.Since).Milliseconds(), 0)
 			}
 		}
-		h.report.agents = append(h.report.agents, agent)
+		if agents = agent.Append(agents); details != (agentDetails{name: name}) {
+			h.report.details = append(h.report.details, details)
+		}
 	}
+	h.report.agents = packed.Report(agents)
 }
 
 // maxErrorLen bounds the memory for a hive's error, and the size of a status reply.
@@ -219,7 +219,7 @@ func shorten(text string) string {
 
 // observe returns the hives that the selector matches or that have the app's agent. A hive counts as
 // silent until it has reported since the latest restore.
-func (f *fleet) observe(app string, selector machine.Selector, rollouts map[string]wire.RolloutStatus, latest restore, now time.Time) machine.Observation {
+func (f *fleetCache) observe(app string, selector machine.Selector, rollouts map[string]wire.RolloutStatus, latest restore, now time.Time) machine.Observation {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.sorted == nil {
@@ -231,20 +231,18 @@ func (f *fleet) observe(app string, selector machine.Selector, rollouts map[stri
 		if h.labelsRevision <= h.removedLabels {
 			labels = nil
 		}
-		at := slices.IndexFunc(h.agents, func(a declaredAgent) bool { return a.name == app })
+		agent, at := h.agents.Find(app)
 		if at < 0 && !h.unreadable && !selector.Matches(labels) {
 			continue
 		}
 		observed := machine.Hive{Name: h.name, Labels: labels, Revision: h.revision, Unreadable: h.unreadable}
-		agent := declaredAgent{name: app}
 		if at >= 0 {
-			agent = h.agents[at]
-			observed.State, observed.Config, observed.Unreadable = agent.State, agent.config, agent.State == ""
-			observed.DeclaredFor = now.Sub(agent.since)
+			observed.State, observed.Config, observed.Unreadable = agent.State, h.entries[at].config.Config, agent.State == ""
+			observed.DeclaredFor = now.Sub(time.Unix(0, h.entries[at].since))
 		}
 		if h.report != nil {
-			if h.report.describe(&observed, agent, now); !h.report.storedAt.After(latest.at) {
-				observed.Sync = insync.Silent
+			if h.report.describe(&observed, app, agent.Declared, now); !h.report.storedAt.After(latest.at) {
+				observed.Sync = fleet.Silent
 			}
 		}
 		o.Hives = append(o.Hives, observed)
@@ -253,15 +251,22 @@ func (f *fleet) observe(app string, selector machine.Selector, rollouts map[stri
 }
 
 // describe adds to h what the report says about the agent.
-func (r *report) describe(h *machine.Hive, agent declaredAgent, now time.Time) {
-	var got reportedAgent
-	if i := slices.IndexFunc(r.agents, func(a reportedAgent) bool { return a.name == agent.name }); i >= 0 {
-		got = r.agents[i]
+func (r *report) describe(h *machine.Hive, name string, want fleet.Declared, now time.Time) {
+	if r.unreadable {
+		h.ReportUnreadable, h.Error = true, "the hive's report cannot be read"
+		return
 	}
-	state := insync.Hive{Revision: h.Revision, HasReport: true, Follows: r.follows, Age: now.Sub(r.storedAt), Problem: r.problem}
-	h.HasReport, h.Features = true, r.features
+	agents := r.agents
+	got, listed := agents.Seek(name)
+	state := fleet.Hive{Revision: h.Revision, HasReport: true, Follows: r.follows, Age: now.Sub(r.storedAt), Problem: r.problem}
+	h.HasReport, h.Features, h.Up = true, r.features, got.State == wire.Up
 	h.WasActive = got.State != "" && got.State != wire.Offline && got.State != wire.Destroyed
-	h.Up, h.Starting, h.Held = got.State == wire.Up, got.starting, got.held
-	h.Restarts, h.Crashes, h.LastExit, h.Notice = got.restarts, got.crashes, got.lastExit, got.notice
-	h.Sync, h.InSyncFor, h.Error = state.Agent(agent.Declared, got.Reported), got.stateAge, cmp.Or(got.Error, r.problem)
+	h.Sync, h.InSyncFor, h.Error = state.Agent(want, got.Reported), time.Duration(got.StateAge)*time.Millisecond, cmp.Or(got.Error, r.problem)
+	if listed && got.StateAge < 0 { // the hive does not say
+		h.InSyncFor = math.MaxInt64
+	}
+	if i := slices.IndexFunc(r.details, func(d agentDetails) bool { return d.name == name }); i >= 0 {
+		d := r.details[i]
+		h.Starting, h.Held, h.Restarts, h.Crashes, h.LastExit, h.Notice = d.starting, d.held, d.restarts, d.crashes, d.lastExit, d.notice
+	}
 }

@@ -104,8 +104,8 @@ func (f *function) reconcile(ctx context.Context) (recheck time.Duration, err er
 		rollouts[i], rolloutErrs[i] = f.readRollouts(observeCtx, apps[i].app.Rollouts())
 		return nil
 	})
-	fleet := f.fleet()
-	if err := cmp.Or(fleet.sync(observeCtx), f.catalog.Sync(observeCtx)); err != nil {
+	cache := f.fleet()
+	if err := cmp.Or(cache.sync(observeCtx), f.catalog.Sync(observeCtx)); err != nil {
 		return 0, err
 	}
 	// A process that is suspended during a pass must not act on what it saw before.
@@ -121,7 +121,7 @@ func (f *function) reconcile(ctx context.Context) (recheck time.Duration, err er
 		case rolloutErrs[i] != nil:
 			rechecks[i], err = errorPause, f.save(ctx, e, withProblem(e.app.Clone(), rolloutErrs[i]))
 		default:
-			rechecks[i], err = f.execute(ctx, e, machine.Decide(e.app, fleet.observe(e.name, e.app.Select, rollouts[i], f.catalog.latestRestore(), now)))
+			rechecks[i], err = f.execute(ctx, e, machine.Decide(e.app, cache.observe(e.name, e.app.Select, rollouts[i], f.catalog.latestRestore(), now)))
 		}
 		return err
 	})

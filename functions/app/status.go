@@ -3,11 +3,11 @@ package app
 import (
 	"cmp"
 	"context"
-	"maps"
 	"math"
 	"slices"
 
 	"muster/functions/app/internal/machine"
+	"muster/internal/fleet"
 	"muster/internal/parallel"
 	"muster/runtime"
 	"muster/runtime/spec"
@@ -28,19 +28,19 @@ func (f *function) status(ctx context.Context, r *runtime.Request[struct{}]) (an
 	} else if !stored.Doc.Exists() {
 		return nil, machine.NotFound(name)
 	}
-	fleet := f.fleet()
-	if err := cmp.Or(fleet.sync(ctx), f.catalog.Sync(ctx)); err != nil {
+	cache := f.fleet()
+	if err := cmp.Or(cache.sync(ctx), f.catalog.Sync(ctx)); err != nil {
 		return nil, err
 	}
-	return f.describe(ctx, fleet, name, stored.Doc), nil
+	return f.describe(ctx, cache, name, stored.Doc), nil
 }
 
-func (f *function) describe(ctx context.Context, fleet *fleet, name string, a *machine.App) wire.AppStatus {
+func (f *function) describe(ctx context.Context, cache *fleetCache, name string, a *machine.App) wire.AppStatus {
 	var rollouts map[string]wire.RolloutStatus
 	if a.Run != nil {
 		rollouts, _ = f.readRollouts(ctx, []string{a.Run.Name}) // the reconcile loop records a failure as the app's problem
 	}
-	return machine.Status(a, fleet.observe(name, a.Select, rollouts, f.catalog.latestRestore(), f.now()))
+	return machine.Status(a, cache.observe(name, a.Select, rollouts, f.catalog.latestRestore(), f.now()))
 }
 
 func (f *function) list(ctx context.Context, r *runtime.Request[wire.Page]) (any, error) {
@@ -61,25 +61,23 @@ func (f *function) page(ctx context.Context, after string, limit int) (page wire
 	} else if len(apps) > limit {
 		apps, page.Next = apps[:limit], apps[limit-1].name
 	}
-	fleet := f.fleet()
-	if err := fleet.sync(ctx); err != nil {
+	cache := f.fleet()
+	if err := cache.sync(ctx); err != nil {
 		return page, err
 	}
 	page.Apps = make([]wire.AppLine, len(apps))
 	return page, parallel.ForEach(len(apps), maxConcurrentApps, func(i int) error {
 		page.Apps[i] = wire.AppLine{App: apps[i].name, State: wire.AppUnreadable, Message: "inspect it with: nats kv get " + wire.BucketApps + " " + apps[i].name}
 		if apps[i].app != nil {
-			page.Apps[i] = f.describe(ctx, fleet, apps[i].name, apps[i].app).AppLine
+			page.Apps[i] = f.describe(ctx, cache, apps[i].name, apps[i].app).AppLine
 		}
 		return nil
 	})
 }
 
-// grades gives the severity of each state of an app.
-var grades = map[string]spec.Grade{
-	wire.AppHealthy: spec.Healthy, wire.AppUpdating: spec.InProgress, wire.AppRemoving: spec.InProgress,
-	wire.AppDegraded: spec.Faulty, wire.AppWaiting: spec.Faulty, wire.AppRollingBack: spec.Faulty, wire.AppFailed: spec.Faulty,
-	wire.AppPaused: spec.Faulty, wire.AppUnreadable: spec.Faulty,
+// states lists the states of an app, sorted.
+var states = []string{
+	wire.AppDegraded, wire.AppFailed, wire.AppHealthy, wire.AppPaused, wire.AppRemoving, wire.AppRollingBack, wire.AppUnreadable, wire.AppUpdating, wire.AppWaiting,
 }
 
 // summarize builds the section "apps" of `muster status`. An app that has lost its hives comes first,
@@ -92,12 +90,9 @@ func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err erro
 			return sum, err
 		}
 		for _, a := range page.Apps {
-			finding := spec.Finding{Name: a.App, State: a.State, Grade: cmp.Or(grades[a.State], spec.Faulty), Detail: a.Message, More: "muster app status " + a.App}
-			if a.State == wire.AppHealthy && a.Message != "" { // some hives have drifted or are no longer selected
-				finding.State, finding.Grade = "healthy with exceptions", spec.InProgress
-			}
-			if a.Down {
-				finding.State, finding.Grade = "down", spec.Faulty
+			finding := spec.Finding{Name: a.App, Detail: a.Message, More: "muster app status " + a.App}
+			if finding.State, finding.Grade = fleet.GradeApp(a); finding.State == wire.AppHealthy && finding.Grade != spec.Healthy {
+				finding.State = "healthy with exceptions"
 			}
 			switch sum.Add(finding); {
 			case a.Silent > 0 && a.Serving == 0:
@@ -117,7 +112,7 @@ func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err erro
 
 func (f *function) stateGauge() spec.Gauge {
 	return spec.Gauge{
-		Name: "muster_apps", Help: "Number of apps, by state.", Label: "state", Values: slices.Sorted(maps.Keys(grades)),
+		Name: "muster_apps", Help: "Number of apps, by state.", Label: "state", Values: states,
 		Count: func(ctx context.Context) (map[string]int, error) {
 			page, err := f.page(ctx, "", math.MaxInt)
 			counts := map[string]int{}

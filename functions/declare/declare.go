@@ -21,6 +21,7 @@ import (
 	"context"
 	"time"
 
+	"muster/internal/fleet"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -50,11 +51,11 @@ type function struct {
 	declarations      *store.Store[*document]
 	declarationBucket store.Log // the bucket behind declarations
 	reportBucket      store.Log
-	labels            *store.Store[*labelRecord] // nil if Deps.Labels is nil
-	labelLog          store.Log                  // the bucket behind labels
-	rolloutBucket     store.Log                  // may be nil
-	appBucket         store.Log                  // may be nil
-	secretBucket      store.Log                  // may be nil
+	labels            *store.Store[*fleet.Labels] // nil if Deps.Labels is nil
+	labelLog          store.Log                   // the bucket behind labels
+	rolloutBucket     store.Log                   // may be nil
+	appBucket         store.Log                   // may be nil
+	secretBucket      store.Log                   // may be nil
 	askHive           func(ctx context.Context, subject, replySubject string, body, reply any) error
 	now               func() time.Time
 }
@@ -71,7 +72,7 @@ func New(deps Deps) spec.Function {
 	if deps.Labels != nil {
 		f.labels, f.labelLog = store.New(deps.Labels, labelCodec, store.Config{Now: deps.Now}), deps.Labels
 	}
-	fleet := newFleetIndex(deps) // in-memory summary of all hives; serves the ops that span hives
+	index := newFleetIndex(deps) // in-memory summary of all hives; serves the ops that span hives
 	// These are values of Op.IDs, the names that follow the op in its subject.
 	hive, agent := []string{"hive"}, []string{"hive", "agent"}
 	// writeCodes returns an op's specific error codes plus those that any write can return.
@@ -98,8 +99,8 @@ func New(deps Deps) spec.Function {
 		},
 		Asks:         []spec.Ask{{Function: wire.Hive, Subject: wire.HiveLogs("*", "*"), Added: true}},
 		Hears:        []spec.Subscription{{Subject: wire.HiveReply("*", "*")}},
-		Tasks:        []func(context.Context){fleet.run},
-		Gauges:       []spec.Gauge{fleet.stateGauge(), fleet.noticeGauge()},
+		Tasks:        []func(context.Context){index.run},
+		Gauges:       []spec.Gauge{index.stateGauge(), index.noticeGauge()},
 		Glance:       statusSummary, // the service's section of `muster status`
 		Inspects:     []spec.BucketSpec{spec.Apps, spec.Files, spec.Secrets, spec.Functions},
 		AfterRestore: f.markRestored,
@@ -126,15 +127,15 @@ func New(deps Deps) spec.Function {
 			spec.NewOp[wire.HiveQuery, wire.Hives](spec.Op{
 				Name: "list", Command: listCommand,
 				Description: "lists all hives, in pages",
-			}, fleet.list),
+			}, index.list),
 			spec.NewOp[wire.HiveQuery, wire.Fleet](spec.Op{
 				Name: "fleet", Added: true, Command: fleetCommand,
 				Description: "counts the hives that are in sync, out of sync and silent, and lists the worst",
-			}, fleet.fleet),
+			}, index.fleet),
 			spec.NewOp[wire.HiveSearch, wire.HivesFound](spec.Op{
 				Name: "search", Added: true, Command: searchCommand,
 				Description: "finds hives by name and labels, and shows their state and labels",
-			}, fleet.search),
+			}, index.search),
 			spec.NewOp[struct{}, wire.HiveStatus](spec.Op{
 				Name: "status", IDs: hive, Codes: reads,
 				Description: "compares a hive's declaration with its latest report",

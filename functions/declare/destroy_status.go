@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -42,7 +42,7 @@ func (f *function) checkDestroys(ctx context.Context, hive string, d *document, 
 	for _, a := range d.agents {
 		// report.Before lists the agents of which an older version may still exist on the hive.
 		// h.Agent returns OK if the reported state matches the declared one.
-		if _, remains := report.Before[a.name]; isDestroyed(&a) && !remains && h.Agent(a.toDeclared(), toReported(report.Agents[a.name])) == insync.OK {
+		if _, remains := report.Before[a.name]; isDestroyed(&a) && !remains && h.Agent(a.toDeclared(), toReported(report.Agents[a.name])) == fleet.InSync {
 			result.confirmed = append(result.confirmed, a.name)
 		}
 	}

@@ -2,15 +2,14 @@ package declare
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
-	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
+	"muster/internal/fleet"
+	"muster/internal/rawjson"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -23,13 +22,13 @@ import (
 // After decoding or encoding, a document is shared between goroutines and must not be modified. Use
 // codec.Clone to get a modifiable copy.
 type document struct {
-	agents        []agent    // sorted by name
-	unknownFields []rawField // top-level fields other than "agents"
-	size          int        // upper bound on the size of the encoded document, in bytes
-	headroom      int        // bytes by which the document grows if every agent gets the longest state name
-	configBytes   int        // total size of the configs, except those of destroyed agents; subject to a quota
-	agentsJSON    []byte     // encoded "agents" object; nil if modified and not encoded yet
-	replyJSON     []byte     // the "agents" object for API replies, built from each agent's replyJSON
+	agents        []agent      // sorted by name
+	unknownFields fleet.Fields // top-level fields other than "agents"
+	size          int          // upper bound on the size of the encoded document, in bytes
+	headroom      int          // bytes by which the document grows if every agent gets the longest state name
+	configBytes   int          // total size of the configs, except those of destroyed agents; subject to a quota
+	agentsJSON    []byte       // encoded "agents" object; nil if modified and not encoded yet
+	replyJSON     []byte       // the "agents" object for API replies, built from each agent's replyJSON
 }
 
 // agent is one entry of a document. raw is authoritative, and the other fields are derived from it.
@@ -57,12 +56,6 @@ type agent struct {
 
 // configField is the name of the JSON field that holds an agent's config.
 const configField = "config"
-
-// rawField is an undecoded field of a JSON object.
-type rawField struct {
-	name []byte // including the quotes
-	raw  []byte
-}
 
 // codec defines how package store creates, decodes, encodes and copies documents.
 var codec = store.Codec[*document]{
@@ -148,9 +141,9 @@ func (a agent) withReplaces(revision uint64) agent {
 	start := a.insertOffset(a.raw)
 	end := start
 	insert := slices.Concat([]byte(`,"`+wire.Replaces+`":`), number)
-	_ = store.EachMember(a.raw, func(name string, _, value jsontext.Value) error { // cannot fail: raw was parsed before
+	_ = rawjson.EachMember(a.raw, func(name string, _, value jsontext.Value) error { // cannot fail: raw was parsed before
 		if name == wire.Replaces {
-			end = offsetOf(a.raw, value) + len(value)
+			end = rawjson.Offset(a.raw, value) + len(value)
 			start, insert = end-len(value), number
 		}
 		return nil
@@ -173,9 +166,9 @@ func (d *document) encode() []byte {
 	}
 	for _, m := range d.unknownFields {
 		b = append(b, ',')
-		b = append(b, m.name...)
+		b = append(b, m.RawName...)
 		b = append(b, ':')
-		b = append(b, m.raw...)
+		b = append(b, m.Raw...)
 	}
 	return append(b, '}')
 }
@@ -218,97 +211,50 @@ func appendName(b []byte, name string) []byte {
 	return b
 }
 
-// decodeDocument parses a stored declaration. It fails if the value or its "agents" field is not a
-// JSON object, or if a duplicate key makes the set of agents ambiguous. An invalid agent is not an
-// error; its bytes are preserved.
+// decodeDocument decodes a stored declaration, and computes the sizes that limit its growth.
 func decodeDocument(value []byte) (*document, error) {
-	d := &document{size: len(`{"agents":{}}`), agentsJSON: []byte(`{}`)}
-	sawAgents := false
-	err := store.EachMember(value, func(name string, quoted, raw jsontext.Value) error {
-		if name != "agents" {
-			d.unknownFields = append(d.unknownFields, rawField{bytes.Clone(quoted), bytes.Clone(raw)})
-			// A restore must not make a full declaration unchangeable. Its mark is not in replies, so
-			// it fits in replyOverhead.
-			if string(quoted) != restoredField || len(quoted)+len(raw) > replyOverhead-len(`:,`) {
-				d.size += len(quoted) + len(raw) + len(`:,`)
-			}
-			return nil
-		}
-		if sawAgents {
-			return errors.New("duplicate agents field")
-		}
-		sawAgents = true
-		d.agentsJSON = bytes.Clone(raw)
-		return store.EachMember(raw, func(name string, quoted, raw jsontext.Value) error {
-			a := decodeAgent(name, raw)
-			d.agents = append(d.agents, a)
-			d.size += len(appendName(nil, name)) + len(a.raw) + len(`:,`)
-			d.configBytes += a.quotaUsage()
-			if a.state.Valid() {
-				d.headroom += stateHeadroom(a.state)
-			}
-			return nil
-		})
-	})
+	decoded, err := fleet.DecodeDeclaration(bytes.Clone(value))
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(d.agents, func(a, b agent) int { return strings.Compare(a.name, b.name) })
-	for i := 1; i < len(d.agents); i++ {
-		if d.agents[i].name == d.agents[i-1].name {
-			return nil, errors.New("duplicate agent name")
+	d := &document{agents: make([]agent, len(decoded.Agents)), unknownFields: decoded.Rest, size: len(`{"agents":{}}`), agentsJSON: decoded.RawAgents}
+	if d.agentsJSON == nil {
+		d.agentsJSON = []byte(`{}`)
+	}
+	for _, f := range d.unknownFields {
+		// A restore must not make a full declaration unchangeable. Its mark is not in replies, so
+		// it fits in replyOverhead.
+		if size := len(f.RawName) + len(f.Raw) + len(`:,`); !isRestoredField(f) || size > replyOverhead {
+			d.size += size
+		}
+	}
+	for i := range d.agents {
+		a := editable(decoded.Agents[i])
+		d.agents[i] = a
+		d.size += len(appendName(nil, a.name)) + len(a.raw) + len(`:,`)
+		d.configBytes += a.quotaUsage()
+		if a.state.Valid() {
+			d.headroom += stateHeadroom(a.state)
 		}
 	}
 	d.encodeReplyJSON()
 	return d, nil
 }
 
-// decodeAgent parses an agent's JSON value. It never fails: if the value has no single valid state,
-// the result's state is "".
-func decodeAgent(name string, raw []byte) agent {
-	for _, s := range wire.States() {
-		if bytes.Equal(raw, plainEncodings[s]) {
-			return agent{name: name, state: s, raw: plainEncodings[s], replyJSON: plainEncodings[s]}
-		}
+// decodeAgent decodes an agent's JSON value, which the caller must not modify afterwards.
+func decodeAgent(name string, raw []byte) agent { return editable(fleet.DecodeAgent(name, raw)) }
+
+// editable converts a decoded agent to the form that a document edits.
+func editable(decoded fleet.Agent) agent {
+	if plain := plainEncodings[decoded.State]; plain != nil && bytes.Equal(decoded.Raw, plain) {
+		return agent{name: decoded.Name, state: decoded.State, raw: plain, replyJSON: plain}
 	}
-	a := agent{name: name, raw: bytes.Clone(raw)}
-	a.replyJSON = a.raw
-	states, configs := 0, 0
-	err := store.EachMember(a.raw, func(field string, _, value jsontext.Value) error {
-		if field == wire.Replaces {
-			if json.Unmarshal(value, &a.replaces) != nil { // not a revision number; edited manually
-				a.replaces = 0
-			}
-			a.replyJSON = nil // rebuilt below without this field
-		}
-		if field == configField {
-			if configs++; value.Kind() == '{' && string(value) != string(wire.NoConfig) {
-				a.config = value
-			}
-		}
-		if field != "state" {
-			return nil
-		}
-		states++
-		a.stateEnd = offsetOf(a.raw, value) + len(value)
-		a.stateStart = a.stateEnd - len(value)
-		if s, err := jsontext.AppendUnquote(nil, value); err == nil && value.Kind() == '"' {
-			a.state = wire.State(s)
-		}
-		return nil
-	})
-	if err != nil || states != 1 {
-		a.state = ""
+	a := agent{
+		name: decoded.Name, state: decoded.State, unknownState: decoded.UnknownState, config: decoded.RawConfig, replaces: decoded.Replaces,
+		raw: decoded.Raw, replyJSON: decoded.Raw, stateStart: decoded.StateStart, stateEnd: decoded.StateEnd,
 	}
-	if configs > 1 { // edited manually; the duplicate makes the config ambiguous
-		a.config = nil
-	}
-	if a.replyJSON == nil {
+	if decoded.HasReplaces {
 		a.replyJSON = withoutField(a.raw, wire.Replaces)
-	}
-	if !a.state.Valid() {
-		a.unknownState = a.state
-		a.state, a.stateStart, a.stateEnd = "", 0, 0
 	}
 	return a
 }
@@ -317,7 +263,7 @@ func decodeAgent(name string, raw []byte) agent {
 func withoutField(object []byte, name string) []byte {
 	b := []byte{'{'}
 	// The error is ignored because object was parsed before.
-	_ = store.EachMember(object, func(field string, quoted, value jsontext.Value) error {
+	_ = rawjson.EachMember(object, func(field string, quoted, value jsontext.Value) error {
 		if field != name {
 			if len(b) > 1 {
 				b = append(b, ',')
@@ -328,7 +274,3 @@ func withoutField(object []byte, name string) []byte {
 	})
 	return append(b, '}')
 }
-
-// offsetOf returns the index at which part begins in whole. part must be a subslice of whole whose
-// capacity was not reduced.
-func offsetOf(whole, part []byte) int { return cap(whole) - cap(part) }

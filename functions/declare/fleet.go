@@ -10,6 +10,7 @@ import (
 
 	"muster/functions/declare/census"
 	"muster/functions/declare/internal/diagnosis"
+	"muster/internal/fleet"
 	"muster/runtime/index"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -55,7 +56,7 @@ func newFleetIndex(deps Deps) *fleetIndex {
 	fi.reports.AtRest = backgroundSyncHives / uint64(wire.ReportEvery/time.Second) // writes per second
 	if deps.Labels != nil {
 		fi.labels = index.New(deps.Labels, func(r wire.Revision) {
-			if record, err := labelCodec.Decode(r.Value); err == nil {
+			if record, err := fleet.DecodeLabels(r.Value); err == nil {
 				fi.census.Label(r, record.Labels, true) // true: the value is readable
 			} else {
 				fi.census.Label(r, nil, false) // unreadable or deleted
@@ -87,15 +88,13 @@ func (c needsCache) get(config []byte) string {
 // toCensusDeclaration decodes a stored declaration and reduces it to the fields that the census
 // needs. It returns the zero value, which stands for a corrupt declaration, if decoding fails.
 func toCensusDeclaration(record []byte, needs needsCache) census.Declaration {
-	d, err := decodeDocument(record)
+	d, err := fleet.DecodeDeclaration(record)
 	if err != nil {
 		return census.Declaration{}
 	}
-	agents := make([]census.Agent, len(d.agents))
-	for i, a := range d.agents {
-		// Replaces is nonzero if the agent was created in place of a destroyed one of the same
-		// name.
-		agents[i] = census.Agent{Name: a.name, State: a.state, Config: wire.Config(a.config).Hash(), Replaces: a.replaces, Needs: needs.get(a.config)}
+	agents := make([]census.Agent, len(d.Agents))
+	for i, a := range d.Agents {
+		agents[i] = census.Agent{Name: a.Name, State: a.State, Config: a.Config().Hash(), Replaces: a.Replaces, Needs: needs.get(a.RawConfig)}
 	}
 	return census.DeclarationOf(agents)
 }

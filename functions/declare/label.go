@@ -8,39 +8,26 @@ import (
 	"slices"
 
 	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
 
+	"muster/internal/fleet"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
 )
 
-// labelRecord is the stored form of the labels of a hive (a managed host). Labels are key-value
-// pairs for selecting hives. They are stored separately from the hive's declaration (desired
-// state), so a hive can be labelled before it is declared.
-type labelRecord struct {
-	wire.LabelRecord
-	Rest map[string]jsontext.Value `json:",embed"` // unknown fields, preserved on rewrite
-}
-
-// labelCodec tells package store how to create, decode, encode and copy a labelRecord.
-var labelCodec = store.Codec[*labelRecord]{
-	New: func() *labelRecord { return &labelRecord{} },
-	Decode: func(value []byte) (*labelRecord, error) {
-		if jsontext.Value(value).Kind() != '{' {
-			return nil, errors.New("labels record is not a JSON object")
-		}
-		r := &labelRecord{}
-		return r, json.Unmarshal(value, r)
-	},
-	Encode: func(r *labelRecord) []byte {
+// labelCodec tells package store how to create, decode, encode and copy a hive's labels. They are stored
+// apart from its declaration, so a hive can be labelled before it is declared.
+var labelCodec = store.Codec[*fleet.Labels]{
+	New:    func() *fleet.Labels { return &fleet.Labels{} },
+	Decode: fleet.DecodeLabels,
+	Encode: func(r *fleet.Labels) []byte {
 		b, err := json.Marshal(r, json.Deterministic(true))
 		if err != nil {
 			panic(fmt.Sprintf("cannot encode labels that were already validated or decoded: %v", err))
 		}
 		return b
 	},
-	Clone: func(r *labelRecord) *labelRecord { c := *r; return &c }, // shallow: relabel never modifies the old map
+	Clone: func(r *fleet.Labels) *fleet.Labels { c := *r; return &c }, // shallow: relabel never modifies the old map
 }
 
 // label handles the request muster.declare.label.<hive>, which sets and removes labels and replies
@@ -52,7 +39,7 @@ func (f *function) label(ctx context.Context, r *spec.Request[wire.Label]) (any,
 	if f.labels == nil {
 		return nil, wire.Errorf(wire.Unavailable, "this replica is not configured with bucket %s", wire.BucketLabels).With("reason", wire.BucketMissing)
 	}
-	result, err := f.labels.Update(ctx, r.IDs[0], r.Origin, func(l *labelRecord, _ uint64) (bool, error) { return l.relabel(r.Body) })
+	result, err := f.labels.Update(ctx, r.IDs[0], r.Origin, func(l *fleet.Labels, _ uint64) (bool, error) { return relabel(l, r.Body) })
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +78,7 @@ func checkLabel(l wire.Label) error {
 
 // relabel sets and removes the labels that request names. It fails if the result would have more
 // than wire.LabelsMax labels, unless the record already had at least as many as the result.
-func (r *labelRecord) relabel(request wire.Label) (changed bool, err error) {
+func relabel(r *fleet.Labels, request wire.Label) (changed bool, err error) {
 	next := map[string]string{}
 	maps.Copy(next, r.Labels)
 	maps.Copy(next, request.Labels)
@@ -125,7 +112,7 @@ func (f *function) removeLabels(ctx context.Context, hive string, revision uint6
 	// UpdateAlone is a compare-and-set loop whose callback may read other data. at.Revision is the
 	// record's current revision, or 0 if it is deleted. at.Last is the key's latest revision, even
 	// if that is a delete marker. The Verdict says whether to write or delete the record.
-	_, err := f.labels.UpdateAlone(ctx, hive, store.Origin{}, func(current *labelRecord, at store.Position) (store.Decision, error) {
+	_, err := f.labels.UpdateAlone(ctx, hive, store.Origin{}, func(current *fleet.Labels, at store.Position) (store.Decision, error) {
 		// Delete the whole record if it is still at revision. If it is already deleted, do nothing.
 		if at.Revision <= revision {
 			return store.Decision{Removed: at.Revision == revision}, nil
@@ -144,7 +131,7 @@ func (f *function) removeLabels(ctx context.Context, hive string, revision uint6
 		if err != nil {
 			return store.Decision{}, err
 		}
-		changed, err := current.relabel(wire.Label{Remove: slices.Collect(maps.Keys(oldLabels))})
+		changed, err := relabel(current, wire.Label{Remove: slices.Collect(maps.Keys(oldLabels))})
 		return store.Decision{Changed: changed}, err
 	})
 	if errors.Is(err, store.ErrGone) { // the history was discarded
@@ -155,7 +142,7 @@ func (f *function) removeLabels(ctx context.Context, hive string, revision uint6
 
 // decodeLabels returns the labels in a revision, or nil if the revision is corrupt or a deletion.
 func decodeLabels(r store.Revision) map[string]string {
-	record, err := labelCodec.Decode(r.Value)
+	record, err := fleet.DecodeLabels(r.Value)
 	if err != nil {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/internal/fleet"
 	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -15,9 +16,6 @@ import (
 
 // This file maintains the [wire.Restored] mark, which keeps a hive (managed host) from applying a
 // declaration (desired state) that a backup has brought back.
-
-// restoredField is the name of the mark in a stored declaration, with its quotes.
-const restoredField = `"restored"`
 
 // markRestored marks every declaration with the given restore id. It skips unreadable ones, which
 // no hive applies.
@@ -28,7 +26,7 @@ func (f *function) markRestored(ctx context.Context, id string) error {
 	}
 	return parallel.ForEach(len(hives), parallel.MaxReads, func(i int) error {
 		_, err := f.declarations.UpdateAlone(ctx, hives[i], store.Origin{By: "restore"}, func(d *document, at store.Position) (store.Decision, error) {
-			if at.Revision == 0 || d.restored().ID == id {
+			if at.Revision == 0 || d.unknownFields.Restored().ID == id {
 				return store.Decision{}, nil
 			}
 			return store.Decision{Changed: true}, d.setRestored(wire.Restored{ID: id, Revision: at.Revision}, at.Revision)
@@ -47,7 +45,7 @@ func (f *function) accept(ctx context.Context, r *spec.Request[struct{}]) (any, 
 		if at.Revision == 0 {
 			return store.Decision{}, hiveNotDeclared(hive)
 		}
-		mark := d.restored()
+		mark := d.unknownFields.Restored()
 		if mark.ID == "" || mark.Accepted {
 			return store.Decision{}, nil
 		}
@@ -60,15 +58,7 @@ func (f *function) accept(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	return f.buildReply(hive, result, ""), nil
 }
 
-func isRestoredField(f rawField) bool { return string(f.name) == restoredField }
-
-// restored returns d's mark, or the zero value if it has no readable one.
-func (d *document) restored() (mark wire.Restored) {
-	if i := slices.IndexFunc(d.unknownFields, isRestoredField); i < 0 || json.Unmarshal(d.unknownFields[i].raw, &mark) != nil {
-		return wire.Restored{}
-	}
-	return mark
-}
+func isRestoredField(f fleet.Field) bool { return f.Name == fleet.RestoredField }
 
 // setRestored replaces the mark of d, which is stored at revision.
 func (d *document) setRestored(mark wire.Restored, revision uint64) error {
@@ -77,8 +67,9 @@ func (d *document) setRestored(mark wire.Restored, revision uint64) error {
 		return err
 	}
 	d.dropForeignReplaces(revision) // as every write does
+	field := fleet.Field{Name: fleet.RestoredField, RawName: appendName(nil, fleet.RestoredField), Raw: raw}
 	// Clones of a document share unknownFields.
-	d.unknownFields = append(slices.DeleteFunc(slices.Clone(d.unknownFields), isRestoredField), rawField{[]byte(restoredField), raw})
+	d.unknownFields = append(slices.DeleteFunc(slices.Clone(d.unknownFields), isRestoredField), field)
 	d.agentsJSON, d.replyJSON = nil, nil
 	return nil
 }

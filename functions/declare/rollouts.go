@@ -1,14 +1,11 @@
 package declare
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strconv"
 
-	"github.com/go-json-experiment/json"
-
+	"muster/internal/fleet"
 	"muster/internal/parallel"
 	"muster/runtime/store"
 	"muster/wire"
@@ -18,29 +15,6 @@ import (
 // entries of destroyed agents from a hive's desired state. It must not remove an agent that an
 // unfinished rollout will change, because the rollout would then declare the agent again. This file
 // finds such agents by reading the rollout service's bucket, f.rolloutBucket.
-
-// rolloutRecord holds the fields that prune needs from a rollout's record in [wire.BucketRollouts].
-type rolloutRecord struct {
-	State wire.RolloutStage `json:"state"`
-	// Actual.State, if set, takes precedence over State. It is set for the states that older Muster
-	// releases would reject in State.
-	Actual struct {
-		State wire.RolloutStage `json:"state"`
-	} `json:"actual"`
-	Plan struct {
-		Agents map[string]struct{} `json:"agents"` // the agents that the rollout changes
-	} `json:"plan"`
-	Blocks []uint64 `json:"blocks"` // one element per rolloutBlock; only the length is used here
-}
-
-// rolloutBlock is one chunk of a rollout's list of hives, stored under [wire.RolloutBlockKey].
-type rolloutBlock struct {
-	Hives []rolloutHive `json:"hives"`
-}
-
-type rolloutHive struct {
-	Name string `json:"hive"`
-}
 
 // unfinishedStages are the states in which a rollout may still change hives. "Returning" means
 // rolling back.
@@ -86,18 +60,14 @@ func (f *function) agentsInRollout(ctx context.Context, rollout, hive string, ag
 	if err != nil || stored.Absent() {
 		return nil, err
 	}
-	var r rolloutRecord
-	decodeErr := json.Unmarshal(stored.Value, &r)
-	if decodeErr == nil && !slices.Contains(wire.RolloutStages(), r.State) {
-		decodeErr = errors.New("unknown state")
-	}
+	r, decodeErr := fleet.DecodeRollout(stored.Value)
 	var matched []string
 	for _, agent := range agents {
-		if _, ok := r.Plan.Agents[agent]; ok {
+		if _, ok := r.Agents[agent]; ok {
 			matched = append(matched, agent)
 		}
 	}
-	if decodeErr == nil && (matched == nil || !slices.Contains(unfinishedStages, cmp.Or(r.Actual.State, r.State))) {
+	if decodeErr == nil && (matched == nil || !slices.Contains(unfinishedStages, r.State)) {
 		return nil, nil
 	}
 	// A corrupt record is never overwritten. Cancelling its rollout instead stores the record's
@@ -110,7 +80,7 @@ func (f *function) agentsInRollout(ctx context.Context, rollout, hive string, ag
 		return nil, wire.Errorf(wire.CorruptRecord, "rollout %s is corrupt and may include these agents; cancel it with: muster rollout cancel %[1]s", rollout).
 			With("bucket", wire.BucketRollouts).With("key", rollout).With("revision", stored.Revision).Because(decodeErr)
 	}
-	if selected, err := f.maySelect(ctx, rollout, len(r.Blocks), hive); err != nil || !selected {
+	if selected, err := f.maySelect(ctx, rollout, r.Blocks, hive); err != nil || !selected {
 		return nil, err
 	}
 	return matched, nil
@@ -126,8 +96,8 @@ func (f *function) maySelect(ctx context.Context, rollout string, blocks int, hi
 		if err != nil {
 			return false, err
 		}
-		var block rolloutBlock
-		selected = json.Unmarshal(stored.Value, &block) != nil || slices.Contains(block.Hives, rolloutHive{hive})
+		hives, err := fleet.DecodeRolloutHives(stored.Value)
+		selected = err != nil || slices.Contains(hives, hive)
 	}
 	return selected, nil
 }

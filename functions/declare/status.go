@@ -10,7 +10,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/functions/declare/internal/diagnosis"
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/runtime/payload"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -56,8 +56,8 @@ func (f *function) readReport(ctx context.Context, hive string) (*wire.Report, t
 	if err != nil || stored.Absent() {
 		return nil, time.Time{}, err
 	}
-	report := new(wire.Report)
-	if err := json.Unmarshal(stored.Value, report); err != nil {
+	report, err := fleet.DecodeReport(stored.Value)
+	if err != nil {
 		return nil, time.Time{}, store.Corrupt(f.reportBucket.Bucket(), stored, err)
 	}
 	return report, stored.Time, nil
@@ -104,7 +104,7 @@ func encodeStatus(s wire.HiveStatus, limit int) (statusBody, error) {
 // timestamp. An agent that the report does not list has the state unknown; it is never assumed to
 // be down.
 func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, arrived, now time.Time) {
-	h := insync.Hive{Revision: s.Revision}
+	h := fleet.Hive{Revision: s.Revision}
 	if report == nil {
 		report = &wire.Report{}
 	} else {
@@ -122,8 +122,8 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 			}
 		}
 	}
-	s.Stale, s.InSync = h.Check() == insync.Silent, h.Check() == insync.OK // Silent: no recent report
-	release := diagnosis.ReleaseOf(report)                                 // what the hive's Muster release supports
+	s.Stale, s.InSync = h.Check() == fleet.Silent, h.Check() == fleet.InSync // Silent: no recent report
+	release := diagnosis.ReleaseOf(report)                                   // what the hive's Muster release supports
 	for _, a := range declaration.agents {
 		r := report.Agents[a.name]
 		want, got, needs := a.toDeclared(), toReported(r), ""
@@ -133,7 +133,7 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 		}
 		agentStatus := wire.AgentStatus{
 			// unknownState is set instead of state if the stored state is not a valid one.
-			Wanted: cmp.Or(a.state, a.unknownState), Reported: h.State(want, got), InSync: h.Agent(want, got) == insync.OK,
+			Wanted: cmp.Or(a.state, a.unknownState), Reported: h.State(want, got), InSync: h.Agent(want, got) == fleet.InSync,
 			Error: release.AgentError(h, want, got, needs), Warning: r.Warning, Observed: cmp.Or(r.Observed, &wire.Observed{}),
 		}
 		if diagnosis.AttentionOf(r.Observed).Kind != "" {
@@ -150,14 +150,14 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 // hiveSyncInput returns the hive-wide input of the in-sync check, for a declaration at revision and
 // a report of the given age. Follows and WantedRevision both mean the revision that the hive was
 // applying when it reported.
-func hiveSyncInput(revision uint64, r *wire.Report, age time.Duration) insync.Hive {
-	return insync.Hive{Revision: revision, HasReport: true, Follows: r.WantedRevision, Age: age, Problem: r.Problem}
+func hiveSyncInput(revision uint64, r *wire.Report, age time.Duration) fleet.Hive {
+	return fleet.Hive{Revision: revision, HasReport: true, Follows: r.WantedRevision, Age: age, Problem: r.Problem}
 }
 
-func (a agent) toDeclared() insync.Declared {
-	return insync.Declared{State: a.state, ConfigHash: wire.Config(a.config).Hash(), Replaces: a.replaces}
+func (a agent) toDeclared() fleet.Declared {
+	return fleet.Declared{State: a.state, ConfigHash: wire.Config(a.config).Hash(), Replaces: a.replaces}
 }
 
-func toReported(a wire.ReportAgent) insync.Reported {
-	return insync.Reported{State: a.State, ConfigHash: a.ConfigHash, Error: a.Error}
+func toReported(a wire.ReportAgent) fleet.Reported {
+	return fleet.Reported{State: a.State, ConfigHash: a.ConfigHash, Error: a.Error}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"muster/functions/declare/census"
+	"muster/internal/fleet"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -42,13 +43,13 @@ func summarize(ctx context.Context, call spec.AskOp) (spec.Summary, error) {
 	s := spec.Summary{
 		Age: time.Duration(f.AgeMS) * time.Millisecond, Stale: f.Stale,
 		Counts: []spec.Count{
-			{State: wire.HiveSilent, N: f.Silent, Grade: spec.Faulty}, // no recent report
-			{State: wire.HiveOff, N: f.Off, Grade: spec.Faulty},       // "off" means out of sync
-			{State: "in sync", N: f.InSync, Grade: spec.Healthy},
+			{State: wire.HiveSilent, N: f.Silent, Grade: fleet.GradeHive(wire.HiveSilent)}, // no recent report
+			{State: wire.HiveOff, N: f.Off, Grade: fleet.GradeHive(wire.HiveOff)},          // "off" means out of sync
+			{State: "in sync", N: f.InSync, Grade: fleet.GradeHive(wire.HiveInSync)},
 		},
 	}
 	for _, l := range causesFirst(ctx, call, f) {
-		finding := spec.Finding{Name: l.Hive, State: l.Why, Grade: spec.Faulty, Since: l.Since}
+		finding := spec.Finding{Name: l.Hive, State: l.Why, Grade: fleet.GradeHive(l.Why), Since: l.Since}
 		text := cmp.Or(l.Error, "it has stopped reporting; check its host, its network and its muster hive process")
 		s.Findings = append(s.Findings, describe(finding, l.Problem, l.ByAgent, l.Agents, text))
 	}
@@ -114,7 +115,7 @@ func addNotices(s *spec.Summary, f wire.Fleet) {
 		{wire.NoticeCrashing, spec.Count{State: "with crashes", N: f.Crashing, Grade: spec.Faulty}},
 		{wire.NoticeDataAtRisk, spec.Count{State: "with data at risk", N: f.DataAtRisk, Grade: spec.Faulty}},
 		{wire.NoticeWarning, spec.Count{State: "with warnings", N: f.Warnings, Grade: spec.InProgress}},
-		{wire.NoticeUndeclared, spec.Count{State: "undeclared", N: f.Undeclared, Grade: spec.InProgress}},
+		{wire.NoticeUndeclared, spec.Count{State: "undeclared", N: f.Undeclared, Grade: fleet.GradeHive(wire.HiveUndeclared)}},
 	} {
 		s.Counts = append(s.Counts, kind.Count)
 		for _, n := range f.Notices {

@@ -142,10 +142,11 @@ func TestCollect(t *testing.T) {
 		kept := []string{f.upload("declared"), f.upload("previous"), f.upload("planned"), f.upload("replaced"), f.upload("uploaded again")}
 		unused := []string{f.upload("never used"), f.upload("destroyed"), f.upload("rolled back")}
 		f.write(spec.Wanted, "h1", `{"agents":{"a":{"state":"offline","config":`+config(kept[0])+`},"b":{"state":"destroyed","config":`+config(unused[1])+`}}}`)
-		f.write(spec.Apps, "web", `{"previous":{"config":`+config(kept[1])+`}}`)
-		f.write(spec.Rollouts, "halted", `{"state":"halted","plan":{"agents":{"a":{"config":`+config(kept[2])+`}}}}`)
-		f.write(spec.Rollouts, "cancelled", `{"state":"returned","actual":{"state":"cancelled"},"replaced":["`+kept[3]+`"]}`)
-		f.write(spec.Rollouts, "returned", `{"state":"returned","replaced":["`+unused[2]+`"]}`)
+		f.write(spec.Apps, "web", `{"good":{"version":2},"previous":{"config":`+config(kept[1])+`}}`)
+		const plan = `"blocks":[1],"plan":{"agents":{"a":{"state":"up"}}}`
+		f.write(spec.Rollouts, "halted", `{"state":"halted","blocks":[1],"plan":{"agents":{"a":{"config":`+config(kept[2])+`}}}}`)
+		f.write(spec.Rollouts, "cancelled", `{"state":"returned","actual":{"state":"cancelled"},`+plan+`,"replaced":["`+kept[3]+`"]}`)
+		f.write(spec.Rollouts, "returned", `{"state":"returned",`+plan+`,"replaced":["`+unused[2]+`"]}`)
 		expectStored := func(want bool, digests ...string) {
 			f.t.Helper()
 			for i, digest := range digests {

@@ -51,7 +51,7 @@ func (f fixture) refuses(size int, advice string) {
 func TestMakeRoom_EvictsOnlyWhatIsNoLongerNeeded(t *testing.T) {
 	inFixture(t, func(f fixture) {
 		replaced, running, awaited := f.uploadRelease(1), f.uploadRelease(2), f.uploadRelease(3)
-		f.write(spec.Rollouts, "r", `{"state":"done","replaced":["`+replaced+`"]}`)
+		f.write(spec.Rollouts, "r", `{"state":"done","blocks":[1],"plan":{"agents":{"a":{"state":"up"}}},"replaced":["`+replaced+`"]}`)
 		f.write(spec.Wanted, "h2", `{"agents":{"a":{"state":"up","config":`+configWith(running)+`}}}`)
 		f.write(spec.Reported, "h2", `{"agents":{"a":{"state":"up","config_hash":"`+wire.Config(configWith(running)).Hash()+`"}}}`)
 		f.write(spec.Wanted, "h2", `{"agents":{"a":{"state":"up"}}}`)

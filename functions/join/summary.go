@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"muster/internal/fleet"
 	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -65,31 +66,25 @@ func classifyUnrecorded(u wire.UnrecordedRack) spec.Finding {
 // classifyRack converts a rack's list entry and status into a finding. A rack is graded faulty
 // unless it is healthy or progressing normally.
 func classifyRack(l wire.RackLine, s *wire.RackStatus) spec.Finding {
-	f := spec.Finding{Name: l.Rack, Grade: spec.Faulty, More: "muster join status " + l.Rack}
+	f := spec.Finding{Name: l.Rack, More: "muster join status " + l.Rack}
 	state, problem := State(s.State), cmp.Or(s.Message, firstProblem(s))
-	joined := state == Completed || state == Initialized
-	switch {
+	switch f.State, f.Grade = fleet.GradeRack(s, problem != ""); {
 	case l.Error != "":
-		f.State, f.Detail = stateUnreadable, "its record cannot be read"
-	case state == Failed:
-		f.State, f.Detail = "failed", problem
-	case problem != "" && joined:
-		f.State, f.Detail = "in trouble", problem
-	case problem != "" || state == InvalidMembershipSize:
-		f.State, f.Detail = "held up", "in "+s.State+": "+problem
+		f.State, f.Grade, f.Detail = stateUnreadable, spec.Faulty, "its record cannot be read"
+	case f.State == fleet.RackHeldUp:
+		f.Detail = "in " + s.State + ": " + problem
+	case f.Grade != spec.InProgress:
+		f.Detail = problem
 	case s.Change != nil && s.Change.ConfirmBefore != nil: // the change rolls back unless confirmed in time
-		f.State, f.Grade = "changing", spec.InProgress
 		f.Detail = fmt.Sprintf("a network config is on trial; to keep it: muster join confirm %s --generation %d", l.Rack, s.Generation)
 	case s.Change != nil:
-		f.State, f.Grade, f.Detail = "changing", spec.InProgress, s.Change.Kind+" change, in "+s.Change.State
-	case joined:
-		f.State, f.Grade = "joined", spec.Healthy
+		f.Detail = s.Change.Kind + " change, in " + s.Change.State
 	case state == AwaitingCompletion && len(s.Missing) > 0:
-		f.State, f.Grade, f.Detail = "joining", spec.InProgress, "verifying its sleds before completion"
+		f.Detail = "verifying its sleds before completion"
 	case state == AwaitingCompletion:
-		f.State, f.Grade, f.Detail = "joining", spec.InProgress, "waiting for: muster join complete "+l.Rack
+		f.Detail = "waiting for: muster join complete " + l.Rack
 	default:
-		f.State, f.Grade, f.Detail = "joining", spec.InProgress, "in "+s.State
+		f.Detail = "in " + s.State
 	}
 	return f
 }

@@ -4,10 +4,8 @@ import (
 	"context"
 	"strings"
 
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-
 	"muster/internal/agentconfig"
+	"muster/internal/fleet"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -20,12 +18,15 @@ func (f *function) checkDeclared(ctx context.Context, user, hive, agent, service
 		return nil
 	}
 	r, err := store.Read(ctx, f.Wanted, hive)
-	if err == nil && f.isOnHold(ctx, hive, agent, r.Value) {
-		return nil
-	}
 	// A hive keeps running the last valid config while the declared one is invalid, so look back.
-	for err == nil && !r.Absent() {
-		declared, settled := declaredService(r.Value, agent)
+	for latest := true; err == nil && !r.Absent(); latest = false {
+		declared, settled := "", false
+		if d, decodeErr := fleet.DecodeDeclaration(r.Value); decodeErr == nil {
+			if latest && f.isOnHold(ctx, hive, agent, d.Rest.Restored()) {
+				return nil
+			}
+			declared, settled = declaredService(d.Agent(agent))
+		}
 		if declared == service {
 			return nil
 		}
@@ -44,41 +45,27 @@ func (f *function) checkDeclared(ctx context.Context, user, hive, agent, service
 // backup; see [wire.Restored]. The hive then runs a newer one, which the cluster has lost. A hive
 // cannot pretend this unnoticed, because its report shows in `muster status`. An older hive holds its
 // whole declaration, and reports that as a problem.
-func (f *function) isOnHold(ctx context.Context, hive, agent string, declaration []byte) bool {
-	var record struct {
-		Restored wire.Restored `json:"restored"`
-	}
-	if json.Unmarshal(declaration, &record) != nil || record.Restored.ID == "" {
+func (f *function) isOnHold(ctx context.Context, hive, agent string, mark wire.Restored) bool {
+	if mark.ID == "" {
 		return false
 	}
-	var report wire.Report
 	stored, err := store.Read(ctx, f.Reported, hive)
-	if err != nil || json.Unmarshal(stored.Value, &report) != nil {
+	if err != nil {
 		return false
 	}
-	return report.Agents[agent].Held && report.Agents[agent].Error != "" || report.Problem != "" && !record.Restored.Accepted
+	report, err := fleet.DecodeReport(stored.Value)
+	return err == nil && (report.Agents[agent].Held && report.Agents[agent].Error != "" || report.Problem != "" && !mark.Accepted)
 }
 
-// declaredService returns the service in an agent's config. settled is false if a hive would reject
-// the record or the config, and so keep an earlier one.
-func declaredService(declaration []byte, agent string) (service string, settled bool) {
-	var record struct {
-		Agents map[string]jsontext.Value `json:"agents"`
-	}
-	if json.Unmarshal(declaration, &record) != nil {
+// declaredService returns the service in the config of a, which is nil if the agent is not declared.
+// settled is false if a hive would reject the entry or the config, and so keep an earlier one.
+func declaredService(a *fleet.Agent) (service string, settled bool) {
+	switch {
+	case a != nil && a.State == "":
 		return "", false
-	}
-	entry, isDeclared := record.Agents[agent]
-	if !isDeclared {
+	case a == nil || a.State == wire.Destroyed || agentconfig.Equal(a.Config(), ""):
 		return "", true
 	}
-	var a wire.Agent
-	if json.Unmarshal(entry, &a) != nil {
-		return "", false
-	}
-	if a.State == wire.Destroyed || agentconfig.Equal(a.Config, "") {
-		return "", true
-	}
-	spec, err := agentconfig.Parse(a.Config)
-	return spec.Service.Name, err == nil && spec.Command != nil
+	parsed, err := agentconfig.Parse(a.Config())
+	return parsed.Service.Name, err == nil && parsed.Command != nil
 }

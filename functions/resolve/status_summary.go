@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"muster/internal/fleet"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -33,27 +34,25 @@ func summarize(ctx context.Context, call spec.AskOp) (s spec.Summary, err error)
 	return s, nil
 }
 
-// findingFor grades one service. Only a service with a fresh, non-empty list of backends is
-// healthy; any other is faulty.
+// findingFor grades one service, and explains a fault.
 func findingFor(line wire.ServiceLine) spec.Finding {
-	f := spec.Finding{Name: line.Service, State: line.Status, Grade: spec.Faulty, More: "muster resolve lookup " + line.Service}
+	f := spec.Finding{Name: line.Service, More: "muster resolve lookup " + line.Service}
+	f.State, f.Grade = fleet.GradeService(line.Status, line.Backends)
 	switch {
 	case line.Error != "":
-		f.State, f.Detail = "unreadable", "its record cannot be read"
+		f.State, f.Grade, f.Detail = "unreadable", spec.Faulty, "its record cannot be read"
 	case line.Status == wire.StatusStale:
 		f.Detail = "its backend list is out of date; the last known backends are served"
 	case line.Status != wire.StatusFresh:
 		f.Detail = "its source (" + line.Source + ") has not answered yet"
 	case line.Backends == 0:
 		// An outage looks the same as an obsolete service, so this never advises a removal.
-		f.State, f.Detail = "empty", "no backends"
+		f.Detail = "no backends"
 		if line.Source == wire.SourceLeases {
 			f.Detail += "; no agent or program is registered"
 		} else {
 			f.Detail += "; its source (" + line.Source + ") lists none"
 		}
-	default:
-		f.Grade = spec.Healthy
 	}
 	return f
 }

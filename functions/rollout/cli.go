@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"muster/internal/fleet"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -56,11 +57,11 @@ func summarize(ctx context.Context, call spec.AskOp) (section spec.Summary, err 
 	}
 	for _, state := range stateLabels() {
 		if n := summary.Counts[state]; n > 0 {
-			section.Counts = append(section.Counts, spec.Count{State: state, N: n, Grade: gradeOf(wire.RolloutStage(state))})
+			section.Counts = append(section.Counts, spec.Count{State: state, N: n, Grade: fleet.GradeRollout(wire.RolloutStage(state))})
 		}
 	}
 	for _, line := range summary.Unfinished {
-		finding := spec.Finding{Name: line.Rollout, State: stateLabel(line), Grade: gradeOf(line.State), More: "muster rollout status " + line.Rollout}
+		finding := spec.Finding{Name: line.Rollout, State: stateLabel(line), Grade: fleet.GradeRollout(line.State), More: "muster rollout status " + line.Rollout}
 		if line.Error == "" { // otherwise the rollout's record is corrupt
 			var s wire.RolloutStatus
 			if err := call(ctx, "status", nil, &s, line.Rollout); err != nil {
@@ -86,18 +87,4 @@ func fetchSummary(ctx context.Context, call spec.AskOp) (*wire.RolloutSummary, e
 			return summaryOf(lines), nil
 		}
 	}
-}
-
-// gradeOf returns the severity of a state: Well (ended), UnderWay (in progress or paused) or Wrong
-// (needs an operator). "Returning" and "returned" mean rolling back and rolled back. The state of a
-// corrupt record, like any unknown state, is Wrong.
-func gradeOf(state wire.RolloutStage) spec.Grade {
-	switch state {
-	case wire.RolloutDone, wire.RolloutReturned, wire.RolloutCancelled, wire.RolloutSuperseded:
-		return spec.Healthy
-	case wire.RolloutRunning, wire.RolloutPaused, wire.RolloutReturning:
-		return spec.InProgress
-	case wire.RolloutHalted:
-	}
-	return spec.Faulty
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"muster/internal/fleet"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -68,7 +69,7 @@ func summaryOf(lines []wire.RolloutLine) *wire.RolloutSummary {
 	byGrade := map[spec.Grade][]wire.RolloutLine{}
 	for _, line := range lines {
 		s.Counts[stateLabel(line)]++
-		if grade := gradeOf(line.State); grade != spec.Healthy {
+		if grade := fleet.GradeRollout(line.State); grade != spec.Healthy {
 			byGrade[grade] = append(byGrade[grade], line)
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"muster/internal/fleet"
 )
 
 // StatusSection describes the section that a function contributes to `muster status` and to the
@@ -89,13 +91,13 @@ func JoinParts(parts []Part) string {
 }
 
 // Grade is the severity of a state.
-type Grade string
+type Grade = fleet.Grade
 
 // Grades, from least to most severe.
 const (
-	Healthy    Grade = "well"      // healthy
-	InProgress Grade = "under_way" // in progress or informational; not a fault
-	Faulty     Grade = "wrong"     // a fault; `muster status` exits with 1
+	Healthy    Grade = fleet.Healthy    // healthy
+	InProgress Grade = fleet.InProgress // in progress or informational; not a fault
+	Faulty     Grade = fleet.Faulty     // a fault; `muster status` exits with 1
 )
 
 // Add counts the item f under its state and grade. Unless the grade is [Healthy], it also appends f

@@ -1,8 +1,8 @@
 package census
 
 import (
-	"muster/internal/insync"
-	"muster/internal/packed"
+	"muster/internal/fleet"
+	"muster/internal/fleet/packed"
 	"muster/wire"
 )
 
@@ -31,7 +31,7 @@ type Declaration struct {
 func DeclarationOf(agents []Agent) Declaration {
 	b := make([]byte, 0, 1024)
 	for _, a := range agents {
-		desired := insync.Declared{State: a.State, ConfigHash: a.Config, Replaces: a.Replaces}
+		desired := fleet.Declared{State: a.State, ConfigHash: a.Config, Replaces: a.Replaces}
 		b = packed.Declared{Name: a.Name, Declared: desired, Needs: a.Needs}.Append(b)
 	}
 	return Declaration{packed.Declaration(b), int32(len(agents)), true}

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"muster/functions/declare/internal/diagnosis"
-	"muster/internal/insync"
-	"muster/internal/packed"
+	"muster/internal/fleet"
+	"muster/internal/fleet/packed"
 	"muster/wire"
 )
 
@@ -22,7 +22,7 @@ import (
 // there is none. An undeclared hive is not expected to report, so it has a notice only while its
 // reports are recent. now is in Unix ns.
 func (h *hive) notice(now int64) string {
-	if h.syncInput(now).Check() == insync.Silent {
+	if h.syncInput(now).Check() == fleet.Silent {
 		return ""
 	}
 	switch h.compareAgents(); { // sets the flags of h.report

@@ -8,10 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-json-experiment/json"
-
 	"muster/functions/declare/internal/diagnosis"
-	"muster/internal/packed"
+	"muster/internal/fleet"
+	"muster/internal/fleet/packed"
 	"muster/wire"
 )
 
@@ -58,8 +57,8 @@ func (c *Census) Report(r wire.Revision) {
 // decodeReport converts a stored report to its cached form. For an invalid report it returns the
 // zero value, in which readable is false.
 func decodeReport(value []byte) *report {
-	var decoded wire.Report
-	if json.Unmarshal(value, &decoded) != nil {
+	decoded, err := fleet.DecodeReport(value)
+	if err != nil {
 		return &report{}
 	}
 	agents := make([]byte, 0, 1024)
@@ -83,7 +82,7 @@ func decodeReport(value []byte) *report {
 	}
 	return &report{
 		appliedRevision: decoded.WantedRevision, agents: packed.Report(agents), attention: attention, problem: truncate(decoded.Problem),
-		release: diagnosis.ReleaseOf(&decoded), version: truncate(decoded.Version), readable: true,
+		release: diagnosis.ReleaseOf(decoded), version: truncate(decoded.Version), readable: true,
 	}
 }
 

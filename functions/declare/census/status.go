@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"muster/internal/insync"
-	"muster/internal/packed"
+	"muster/internal/fleet"
+	"muster/internal/fleet/packed"
 	"muster/wire"
 )
 
@@ -19,15 +19,15 @@ type syncStatus struct {
 	corruptBucket string // bucket in which a record of the hive cannot be decoded; "" for none
 }
 
-// syncInput returns the hive-wide input for package insync as of now, in Unix ns. Revision is the
+// syncInput returns the hive-wide input for package fleet as of now, in Unix ns. Revision is the
 // declaration's current revision, and Follows is the one that the hive was applying when it
 // reported.
-func (h *hive) syncInput(now int64) insync.Hive {
+func (h *hive) syncInput(now int64) fleet.Hive {
 	r := h.report
 	if r == nil {
-		return insync.Hive{Revision: h.revision}
+		return fleet.Hive{Revision: h.revision}
 	}
-	return insync.Hive{Revision: h.revision, HasReport: true, Follows: r.appliedRevision, Age: time.Duration(now - r.storedAt), Problem: r.problem}
+	return fleet.Hive{Revision: h.revision, HasReport: true, Follows: r.appliedRevision, Age: time.Duration(now - r.storedAt), Problem: r.problem}
 }
 
 // evaluate returns the status of a declared hive as of now, in Unix ns. corruptLabels means that
@@ -44,11 +44,11 @@ func (h *hive) evaluate(now int64, corruptLabels bool) syncStatus {
 		return syncStatus{status: wire.HiveSilent, since: h.declaredAt}
 	case !r.readable:
 		return syncStatus{wire.HiveOff, r.storedAt, wire.BucketReported}
-	case cause == insync.Silent:
+	case cause == fleet.Silent:
 		return syncStatus{status: wire.HiveSilent, since: r.storedAt}
 	}
 	switch h.compareAgents(); {
-	case cause == insync.OK && !r.outOfSync:
+	case cause == fleet.InSync && !r.outOfSync:
 		return syncStatus{status: wire.HiveInSync}
 	case r.appliedRevision != h.revision:
 		return syncStatus{status: wire.HiveOff, since: h.declaredAt}
@@ -101,7 +101,7 @@ func (h *hive) agentPairs(yield func(want packed.Declared, got packed.Reported) 
 func (h *hive) outOfSyncAgents(yield func(want packed.Declared, got packed.Reported) bool) {
 	in := h.syncInput(h.report.storedAt) // as of the report's arrival, so that its age is ignored
 	for want, got := range h.agentPairs {
-		if cause := in.Agent(want.Declared, got.Reported); cause == insync.OK || cause == insync.HiveProblem {
+		if cause := in.Agent(want.Declared, got.Reported); cause == fleet.InSync || cause == fleet.HiveProblem {
 			continue
 		}
 		got.State, got.Error = in.State(want.Declared, got.Reported), h.report.release.AgentError(in, want.Declared, got.Reported, want.Needs)

@@ -1,17 +1,16 @@
 package references
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
-	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/internal/agentconfig"
 	"muster/internal/ctxtime"
+	"muster/internal/fleet"
 	"muster/runtime/index"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -53,26 +52,11 @@ func (h Holders) Scan(ctx context.Context) (InUse, error) {
 	return used, nil
 }
 
-// appRecord holds the fields of an app's record that this package reads.
-type appRecord struct {
-	Candidate appVersion   `json:"candidate"`
-	Good      appVersion   `json:"good"`
-	Previous  appVersion   `json:"previous"`
-	Earlier   []appVersion `json:"earlier"` // further targets for a rollback
-	Removed   bool         `json:"removed"`
-	Paused    bool         `json:"paused"`
-}
-
-type appVersion struct {
-	Number   int         `json:"version"`
-	Config   wire.Config `json:"config"`
-	Failure  string      `json:"failure"`   // of a candidate
-	RollBack bool        `json:"roll_back"` // of a candidate
-}
-
 func (u InUse) addApp(r wire.Revision) error {
-	var app appRecord
-	err := json.Unmarshal(r.Value, &app)
+	app, err := fleet.DecodeApp(r.Value)
+	if err != nil {
+		return err
+	}
 	for i, v := range append(app.Earlier, app.Candidate, app.Good, app.Previous) {
 		h := holder{name: fmt.Sprintf("app %s v%d", r.Key, v.Number), description: appHolder(r.Key)}
 		if i < len(app.Earlier) {
@@ -80,34 +64,20 @@ func (u InUse) addApp(r wire.Revision) error {
 		}
 		u.addConfig(v.Config, h)
 	}
-	return err
+	return nil
 }
 
 func (u InUse) addRollout(r wire.Revision) error {
-	type stage struct {
-		State wire.RolloutStage `json:"state"`
-	}
-	var rollout struct {
-		stage
-		Actual stage `json:"actual"` // takes precedence if it is set
-		Plan   struct {
-			Agents map[string]wire.Agent `json:"agents"` // a patch is stored as a config
-		} `json:"plan"`
-		Replaced []string `json:"replaced"`
-	}
-	if err := json.Unmarshal(r.Value, &rollout); err != nil {
+	rollout, err := fleet.DecodeRollout(r.Value)
+	if err != nil {
 		return err
 	}
-	state := cmp.Or(rollout.Actual.State, rollout.State)
-	if !slices.Contains(wire.RolloutStages(), state) {
-		return fmt.Errorf("unknown state %.40q", state)
-	}
 	name := "rollout " + r.Key
-	if state != wire.RolloutReturned {
+	if rollout.State != wire.RolloutReturned {
 		u.add(rollout.Replaced, holder{name: name, description: name + ", which can still be rolled back"})
 	}
-	for _, a := range rollout.Plan.Agents {
-		if state != wire.RolloutReturned && state != wire.RolloutDone {
+	for _, a := range rollout.Agents {
+		if rollout.State != wire.RolloutReturned && rollout.State != wire.RolloutDone {
 			u.addConfig(a.Config, holder{name: name, description: name})
 		}
 	}
@@ -115,22 +85,25 @@ func (u InUse) addRollout(r wire.Revision) error {
 }
 
 // agentsOf decodes a revision of a declaration.
-func agentsOf(r wire.Revision) (map[string]wire.Agent, error) {
+func agentsOf(r wire.Revision) ([]fleet.Agent, error) {
 	if r.Absent() || !wire.ValidName(r.Key) {
 		return nil, nil
 	}
-	var d struct {
-		Agents map[string]wire.Agent `json:"agents"`
-	}
-	err := json.Unmarshal(r.Value, &d)
+	d, err := fleet.DecodeDeclaration(r.Value)
 	return d.Agents, err
 }
 
 func (u InUse) addDeclaration(r wire.Revision) error {
 	agents, err := agentsOf(r)
-	for name, a := range agents {
-		if a.State != wire.Destroyed && agentconfig.MayRefer(a.Config) {
-			u.addAgent(r.Key, name, a.Config, "until it is destroyed or gets another config")
+	for _, a := range agents {
+		switch {
+		case a.State == "": // its hive keeps running an earlier entry
+			return fmt.Errorf("agent %.64q is unreadable", a.Name)
+		case a.State == wire.Destroyed || !agentconfig.MayRefer(wire.Config(a.Raw)):
+		case !jsontext.Value(a.Raw).IsValid(): // a duplicate field can hide a reference
+			return fmt.Errorf("agent %.64q has a duplicate field", a.Name)
+		default:
+			u.addAgent(r.Key, a.Name, a.Config(), "until it is destroyed or gets another config")
 		}
 	}
 	return err

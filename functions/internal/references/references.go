@@ -5,10 +5,10 @@ package references
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/internal/agentconfig"
 	"muster/runtime/store"
@@ -62,12 +62,6 @@ func IsDenied(err error) bool {
 	return err != nil && wire.AsError(err).Details["reason"] == wire.PermissionDenied
 }
 
-// declaration is a hive's stored desired state. Each agent is decoded separately, so that an invalid
-// one does not hide the others.
-type declaration struct {
-	Agents map[string]jsontext.Value `json:"agents"`
-}
-
 // CheckDeclared fails unless an agent that is declared on the hive, and is not destroyed, refers to the
 // file or secret with the given key. The error does not reveal whether that exists.
 func CheckDeclared(ctx context.Context, declarations store.Log, hive, key string) error {
@@ -75,17 +69,18 @@ func CheckDeclared(ctx context.Context, declarations store.Log, hive, key string
 	if err != nil {
 		return err
 	}
-	var d declaration
-	if !stored.Absent() {
-		if err := json.Unmarshal(stored.Value, &d); err != nil {
-			return store.Corrupt(wire.BucketWanted, stored, err)
-		}
-	}
-	for _, raw := range d.Agents {
-		var a wire.Agent
-		if json.Unmarshal(raw, &a) == nil && a.State != wire.Destroyed && slices.Contains(Keys(a.Config), key) {
+	agents, err := agentsOf(stored)
+	for _, a := range agents {
+		switch {
+		case a.State == wire.Destroyed || !slices.Contains(Keys(a.Config()), key):
+		case a.State == "":
+			err = fmt.Errorf("agent %.64q is unreadable", a.Name)
+		default:
 			return nil
 		}
+	}
+	if err != nil {
+		return store.Corrupt(wire.BucketWanted, stored, err)
 	}
 	return wire.Errorf(wire.NotDeclared, "the declaration of hive %s does not name it", hive)
 }

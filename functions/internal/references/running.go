@@ -3,8 +3,7 @@ package references
 import (
 	"context"
 
-	"github.com/go-json-experiment/json"
-
+	"muster/internal/fleet"
 	"muster/runtime/index"
 	"muster/runtime/store"
 	"muster/wire"
@@ -45,13 +44,17 @@ func (h Holders) ScanForCollection(ctx context.Context) (InUse, error) {
 	return used, nil
 }
 
-// reportedConfigs maps the agents of one hive to the hashes of their configs.
+// reportedConfigs maps the agents of one hive to the hashes of their configs. It has the key
+// [Everything] if the report is unreadable, because the hive may then run any config in its history.
 type reportedConfigs map[string]string
 
 func configsOf(r wire.Revision) reportedConfigs {
-	var report wire.Report
-	if r.Absent() || !wire.ValidName(r.Key) || json.Unmarshal(r.Value, &report) != nil { // one hive must not be able to stop collection
+	if r.Absent() || !wire.ValidName(r.Key) {
 		return nil
+	}
+	report, err := fleet.DecodeReport(r.Value)
+	if err != nil { // one hive must not be able to stop collection
+		return reportedConfigs{Everything: ""}
 	}
 	configs := reportedConfigs{}
 	for name, a := range report.Agents {
@@ -66,10 +69,13 @@ func configsOf(r wire.Revision) reportedConfigs {
 // none is left.
 func (c reportedConfigs) find(r wire.Revision, used InUse) (done bool) {
 	agents, _ := agentsOf(r) // an unreadable revision was not applied
-	for name, a := range agents {
-		if hash, ok := c[name]; ok && a.Config.Hash() == hash {
-			used.addAgent(r.Key, name, a.Config, "which still runs it")
-			delete(c, name)
+	_, isUnknown := c[Everything]
+	for _, a := range agents {
+		if hash, ok := c[a.Name]; ok && a.Config().Hash() == hash {
+			used.addAgent(r.Key, a.Name, a.Config(), "which still runs it")
+			delete(c, a.Name)
+		} else if isUnknown {
+			used.addAgent(r.Key, a.Name, a.Config(), "whose report is unreadable")
 		}
 	}
 	return len(c) == 0

@@ -5,9 +5,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/go-json-experiment/json"
-
 	"muster/internal/agentconfig"
+	"muster/internal/fleet"
 	"muster/runtime/index"
 	"muster/runtime/store"
 	"muster/wire"
@@ -77,20 +76,19 @@ func (u *Users) Of(keys []string) (apps, agents []string) {
 }
 
 func (u *Users) setApp(r wire.Revision) {
-	var app appRecord
-	exists := !r.Absent() && wire.ValidName(r.Key) && json.Unmarshal(r.Value, &app) == nil && !app.Removed
+	app, err := fleet.DecodeApp(r.Value)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	delete(u.apps, r.Key)
+	delete(u.paused, r.Key)
+	if r.Absent() || !wire.ValidName(r.Key) || err != nil || app.Removed { // see Sync
+		return
+	}
 	keys := secretKeys(app.Good.Config)
 	if c := app.Candidate; c.Failure == "" && !c.RollBack {
 		keys = append(keys, secretKeys(c.Config)...)
 	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.apps[r.Key] = keys; !exists {
-		delete(u.apps, r.Key)
-	}
-	if u.paused[r.Key] = true; !exists || !app.Paused {
-		delete(u.paused, r.Key)
-	}
+	u.apps[r.Key], u.paused[r.Key] = keys, app.Paused
 }
 
 // IsPaused reports whether an app is paused after a restore. Restarting it would ship the backup's version.
@@ -103,10 +101,10 @@ func (u *Users) IsPaused(app string) bool {
 func (u *Users) setDeclaration(r wire.Revision) {
 	var users []agentUser
 	agents, _ := agentsOf(r) // see Sync
-	for name, a := range agents {
-		if keys := secretKeys(a.Config); a.State == wire.Up && keys != nil {
-			_, stamped := agentconfig.StampOf(a.Config)
-			users = append(users, agentUser{name, stamped, keys})
+	for _, a := range agents {
+		if keys := secretKeys(a.Config()); a.State == wire.Up && keys != nil {
+			_, stamped := agentconfig.StampOf(a.Config())
+			users = append(users, agentUser{a.Name, stamped, keys})
 		}
 	}
 	u.mu.Lock()

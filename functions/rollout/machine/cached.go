@@ -1,20 +1,15 @@
 package machine
 
 import (
-	"cmp"
-	"errors"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unique"
 
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-
 	"muster/internal/agentconfig"
-	"muster/internal/packed"
+	"muster/internal/fleet"
+	"muster/internal/fleet/packed"
 	"muster/wire"
 )
 
@@ -38,53 +33,42 @@ type Declared struct{ agents packed.Declaration }
 // DecodeDeclared decodes a stored declaration. An agent that cannot be decoded causes no error, so
 // that the other agents remain usable.
 func DecodeDeclared(value []byte) (Declared, error) {
-	agents, replaces, err := decodeDeclaration(value)
-	return packDeclared(agents, replaces), err
+	d, err := fleet.DecodeDeclaration(value)
+	return packDeclared(agentsOf(d), d), err
 }
 
 // DecodeAgents is like [DecodeDeclared], but returns the agents with their full configs.
 func DecodeAgents(value []byte) (map[string]wire.Agent, error) {
-	agents, _, err := decodeDeclaration(value)
-	return agents, err
+	d, err := fleet.DecodeDeclaration(value)
+	if err != nil {
+		return nil, err
+	}
+	return agentsOf(d), nil
 }
 
-// decodeDeclaration returns a declaration's agents and their "replaces" fields. That field holds a
-// revision of the declaration, and is set on an agent that was created in place of a destroyed
-// agent of the same name; see [wire.Replaces].
-func decodeDeclaration(value []byte) (agents map[string]wire.Agent, replaces map[string]uint64, err error) {
-	var record *struct {
-		Agents map[string]jsontext.Value `json:"agents"`
-	}
-	lenient := jsontext.AllowDuplicateNames(true)
-	if err := json.Unmarshal(value, &record, lenient); err != nil || record == nil {
-		return nil, nil, cmp.Or(err, errors.New("not a JSON object"))
-	}
-	agents, replaces = make(map[string]wire.Agent, len(record.Agents)), map[string]uint64{}
-	for name, raw := range record.Agents {
-		var a struct {
-			State    wire.State     `json:"state"`
-			Config   wire.Config    `json:"config"`
-			Replaces jsontext.Value `json:"replaces"`
-		}
-		if json.Unmarshal(raw, &a, lenient) != nil || !a.State.Valid() {
-			a.State, a.Config = "", ""
-		}
-		agents[name] = wire.Agent{State: a.State, Config: a.Config}
-		if a.Replaces != nil {
-			replaces[name], _ = strconv.ParseUint(string(a.Replaces), 10, 64) // an invalid value is ignored
+// agentsOf returns the agents by name. An unreadable one is the zero value.
+func agentsOf(d fleet.Declaration) map[string]wire.Agent {
+	agents := make(map[string]wire.Agent, len(d.Agents))
+	for _, a := range d.Agents {
+		if agents[a.Name] = (wire.Agent{}); a.State != "" {
+			agents[a.Name] = wire.Agent{State: a.State, Config: a.Config()}
 		}
 	}
-	return agents, replaces, nil
+	return agents
 }
 
-// packDeclared builds the cached form. It keeps the hash of a config's exact bytes, for comparison
+// packDeclared builds the cached form of agents, which are those of d, possibly with changes.
+// It keeps the hash of a config's exact bytes, for comparison
 // with the hash in the hive's report. If the config is not in canonical form (which has sorted
 // keys), it also keeps the hash of that form.
-func packDeclared(agents map[string]wire.Agent, replaces map[string]uint64) Declared {
+func packDeclared(agents map[string]wire.Agent, d fleet.Declaration) Declared {
 	var b []byte
 	for _, name := range slices.Sorted(maps.Keys(agents)) {
 		a, entry := agents[name], packed.Declared{Name: truncate(name)}
-		entry.State, entry.ConfigHash, entry.Replaces = a.State, a.Config.Hash(), replaces[name]
+		entry.State, entry.ConfigHash = a.State, a.Config.Hash()
+		if stored := d.Agent(name); stored != nil {
+			entry.Replaces = stored.Replaces
+		}
 		if canonical := agentconfig.Canonical(a.Config); entry.ConfigHash != "" && canonical != a.Config {
 			entry.CanonicalHash = canonical.Hash()
 		}
@@ -103,9 +87,9 @@ type Reported struct {
 
 // DecodeReported decodes a stored report.
 func DecodeReported(value []byte) (Reported, error) {
-	var r wire.Report
-	if err := json.Unmarshal(value, &r); err != nil {
-		return Reported{appliedRevision: r.WantedRevision}, err
+	r, err := fleet.DecodeReport(value)
+	if err != nil {
+		return Reported{}, err
 	}
 	var b []byte
 	for _, name := range slices.Sorted(maps.Keys(r.Agents)) {

@@ -27,7 +27,7 @@ var Codec = store.Codec[*Record]{
 // Encode returns the deterministic JSON encoding of v. It preserves agent configs byte for byte,
 // because hives identify a config by the hash of its bytes.
 func Encode(v any) []byte {
-	b, err := json.Marshal(v, json.Deterministic(true), jsontext.PreserveRawStrings(true), jsontext.AllowInvalidUTF8(true))
+	b, err := json.Marshal(v, json.Deterministic(true), jsontext.PreserveRawStrings(true), jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
 	if err != nil {
 		panic(err) // unreachable: callers pass only numbers, strings and configs that were parsed as JSON
 	}

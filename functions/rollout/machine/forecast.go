@@ -10,6 +10,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/internal/agentconfig"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -46,17 +47,16 @@ func (p *Plan) NeedsForecast() bool {
 // Other reasons to skip the hive appear only in the result, because the running rollout evaluates
 // them again.
 func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now time.Time) Forecast {
-	// replaces marks agents that were created over destroyed ones. Forecast only hands it to
-	// packDeclared.
-	agents, replaces, err := decodeDeclaration(declaration)
+	d, err := fleet.DecodeDeclaration(declaration)
 	if err != nil {
 		h.Left = Unreadable
 		return Forecast{Skip: h.Left, Why: h.skipMessage()}
 	}
-	// The lens compares a declaration with a report, for the plan's agents only. before is the
+	agents := agentsOf(d)
+	// The observer compares a declaration with a report, for the plan's agents only. before is the
 	// result for the current declaration, whose revision is h.At.
 	lens, f := p.Observer(), Forecast{Changes: map[string]wire.AgentChange{}}
-	before := lens.Compare(&Stored[Declared]{Value: packDeclared(agents, replaces), Revision: h.At}, r, now)
+	before := lens.Compare(&Stored[Declared]{Value: packDeclared(agents, d), Revision: h.At}, r, now)
 	var needs []string
 	for name, want := range p.Agents {
 		from, declared := agents[name]
@@ -79,7 +79,7 @@ func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now ti
 	}
 	h.Needs = strings.Join(slices.Compact(slices.Sorted(slices.Values(needs))), ",")
 	if lens.hasPatch() {
-		h.Want = lens.fingerprint(packDeclared(agents, replaces))
+		h.Want = lens.fingerprint(packDeclared(agents, d))
 	}
 	skipped := *h
 	switch {

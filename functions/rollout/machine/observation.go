@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"muster/internal/agentconfig"
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -140,12 +140,16 @@ func (l Observer) Compare(d *Stored[Declared], r *Stored[Reported], now time.Tim
 			s.Barred = cmp.Or(s.Barred, Undeclared)
 		}
 	}
-	if r.Unreadable {
+	s.Idle = s.Idle && s.Barred != Unreadable // the agent may well be up
+	switch {
+	case d.Unreadable:
+		s.Condition, s.Error = OutOfSync, skipMessages[Unreadable]
+	case r.Unreadable:
 		s.Condition, s.Error = OutOfSync, "the hive's report cannot be read"
-	} else {
+	default:
 		l.compare(&s, d, &r.Value, now)
 	}
-	if (insync.Hive{HasReport: r.Revision != 0, Age: age}).Check() == insync.Silent {
+	if (fleet.Hive{HasReport: r.Revision != 0, Age: age}).Check() == fleet.Silent {
 		s.Condition, s.For, s.WasOff = Silent, UnknownDuration, r.Revision != 0 && s.Condition == OutOfSync
 	}
 	return s
@@ -158,7 +162,7 @@ func (l Observer) compare(s *Observation, d *Stored[Declared], r *Reported, now 
 	inSyncFor, outOfSyncFor := forever, UnknownDuration
 	// Omit the report's age, so that even a stale report yields InSync or Off. See needs that
 	// result for WasOff, and then replaces it with Silent.
-	hive := insync.Hive{Revision: d.Revision, HasReport: true, Follows: r.appliedRevision, Problem: r.problem}
+	hive := fleet.Hive{Revision: d.Revision, HasReport: true, Follows: r.appliedRevision, Problem: r.problem}
 	declaredAgents, reportedAgents := d.Value.agents, r.agents
 	s.downFor, s.applied = forever, true
 	for _, want := range l {
@@ -177,7 +181,7 @@ func (l Observer) compare(s *Observation, d *Stored[Declared], r *Reported, now 
 		s.otherConfig = s.otherConfig || otherConfig
 		s.interrupted = s.interrupted || otherConfig && got.ConfigHash != "" && got.State == wire.StateUnknown
 		cause := hive.Agent(current.Declared, got.Reported) // why the agent is out of sync, or OK
-		if cause == insync.OK {
+		if cause == fleet.InSync {
 			if current.State == wire.Offline && want.state == wire.Up { // like an undeclared agent, it has no health to prove
 				stateAge = forever
 			}

@@ -24,9 +24,9 @@ type duplicateDetector struct {
 
 // ReportOrigin holds the fields of a report that the detector needs.
 type ReportOrigin struct {
-	Process    string    `json:"process"`     // the writer's identifier
-	ReportedAt time.Time `json:"reported_at"` // by the writer's clock
-	Problem    string    `json:"problem"`     // "" if the writer has noticed no problem
+	Process    string    // the writer's identifier
+	ReportedAt time.Time // by the writer's clock
+	Problem    string    // "" if the writer has noticed no problem
 }
 
 // ObserveReport handles a report that the server stored under this hive's key at storedAt. If

@@ -10,7 +10,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/internal/agentconfig"
-	"muster/runtime/store"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -42,13 +42,11 @@ type heldEntry struct {
 // restoreMark returns the mark of a declaration and, if it is a heldRecord, the held agents. Each is
 // the zero value if it is missing or unreadable.
 func restoreMark(record []byte) (mark wire.Restored, held []string) {
-	_ = store.EachMember(record, func(name string, _, value jsontext.Value) error { // parseDeclaration reports errors
-		if name == "restored" && json.Unmarshal(value, &mark) != nil || name == "held" && json.Unmarshal(value, &held) != nil {
-			mark, held = wire.Restored{}, nil
-		}
-		return nil
-	})
-	return mark, held
+	d, _ := fleet.DecodeDeclaration(record) // parseDeclaration reports errors
+	if json.Unmarshal(d.Rest.Get("held"), &held) != nil {
+		held = nil
+	}
+	return d.Rest.Restored(), held
 }
 
 // Held returns what the live declaration would do to each held agent, by name.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -62,12 +62,12 @@ func (p *pass) narrowCatchUp() {
 // rollback leaves one instance alone.
 func (p *pass) catchUpTargets() (hives []*Hive) {
 	goodUnverified := p.silentAfterCatchUp() != nil || slices.ContainsFunc(p.selected, func(h *Hive) bool {
-		return p.runsGood(h) && (h.isFailing() || h.Sync == insync.OK && h.InSyncFor < p.pace.HealthyFor)
+		return p.runsGood(h) && (h.isFailing() || h.Sync == fleet.InSync && h.InSyncFor < p.pace.HealthyFor)
 	})
 	spare := p.Candidate != nil && !p.Candidate.Withdrawn && !slices.ContainsFunc(p.selected, p.servesGood)
 	for _, h := range p.selected {
 		switch {
-		case h.State != wire.Up || !p.mustCatchUp(h) || h.Sync == insync.Silent || p.good.missing(h) != nil:
+		case h.State != wire.Up || !p.mustCatchUp(h) || h.Sync == fleet.Silent || p.good.missing(h) != nil:
 		case h.serves() && (goodUnverified || spare && h.Version > p.Good.Number):
 			spare = false
 		default:
@@ -85,13 +85,13 @@ func (p *pass) runsGood(h *Hive) bool {
 	return h.State == wire.Up && p.good.isOn(h) && !h.Edited && !h.Held
 }
 
-func (p *pass) servesGood(h *Hive) bool { return p.runsGood(h) && h.Sync == insync.OK }
+func (p *pass) servesGood(h *Hive) bool { return p.runsGood(h) && h.Sync == fleet.InSync }
 
 // silentAfterCatchUp returns a hive on which a catch-up has failed and that is silent, or nil. The good
 // version may have brought its host down.
 func (p *pass) silentAfterCatchUp() *Hive {
 	for _, h := range p.selected {
-		if h.Sync == insync.Silent && slices.ContainsFunc(p.CatchUpFailures, func(f wire.RolloutHive) bool { return f.Hive == h.Name }) {
+		if h.Sync == fleet.Silent && slices.ContainsFunc(p.CatchUpFailures, func(f wire.RolloutHive) bool { return f.Hive == h.Name }) {
 			return h
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"muster/internal/agentconfig"
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/internal/pacing"
 	"muster/wire"
 )
@@ -112,14 +112,14 @@ func (p *pass) learnRestore() {
 
 // mayRunUnseen reports whether the hive may be running the agent, although a restore has left it undeclared.
 func (p *pass) mayRunUnseen(h *Hive) bool {
-	return p.LatestRestore != "" && h.State == "" && h.Sync == insync.Silent
+	return p.LatestRestore != "" && h.State == "" && h.Sync == fleet.Silent
 }
 
 // trackCandidate records whether the candidate is healthy on a hive. A silent hive changes nothing.
 func (p *pass) trackCandidate() {
 	if c := p.Candidate; c != nil {
 		c.Serves = slices.ContainsFunc(p.Hives, func(h Hive) bool {
-			isHealthy := h.Sync == insync.OK && h.InSyncFor >= p.pace.HealthyFor
+			isHealthy := h.Sync == fleet.InSync && h.InSyncFor >= p.pace.HealthyFor
 			return h.State == wire.Up && p.candidate.isOn(&h) && (isHealthy || c.Serves && h.Up)
 		})
 	}
@@ -153,7 +153,7 @@ func (p *pass) pruneBlocker() string {
 	blocker := "a selected hive"
 	for _, h := range p.selected {
 		switch {
-		case h.needsJoin(), h.State == wire.Up && (p.mustCatchUp(h) || h.Sync != insync.OK || h.InSyncFor < p.pace.HealthyFor):
+		case h.Unreadable, h.needsJoin(), h.State == wire.Up && (p.mustCatchUp(h) || h.Sync != fleet.InSync || h.InSyncFor < p.pace.HealthyFor):
 			return h.Name
 		case h.State == wire.Up:
 			blocker = ""

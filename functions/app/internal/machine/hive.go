@@ -7,7 +7,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/internal/agentconfig"
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -59,12 +59,14 @@ type Hive struct {
 	State       wire.State    // the agent's declared state; "" if it is not declared
 	Config
 
-	Sync      insync.Cause
+	Sync      fleet.Cause
 	InSyncFor time.Duration // how long the agent had been in its state when the hive last reported
 	Error     string        // reported for the agent or the hive
 	HasReport bool
 	WasActive bool // the latest report, however old, shows that the agent may have a process
 	Features  []string
+	// ReportUnreadable means that what the hive runs is unknown. Sync is then [fleet.Silent].
+	ReportUnreadable bool
 
 	Up                bool // that report shows it up, with any config
 	Starting, Held    bool // see [wire.ReportAgent]
@@ -73,11 +75,11 @@ type Hive struct {
 }
 
 // serves reports whether a recent report shows the agent up.
-func (h *Hive) serves() bool { return h.Up && h.Sync != insync.Silent }
+func (h *Hive) serves() bool { return h.Up && h.Sync != fleet.Silent }
 
 // isFailing reports whether the agent should be up, and a recent report shows it out of sync.
 func (h *Hive) isFailing() bool {
-	return h.State == wire.Up && h.Sync != insync.OK && h.Sync != insync.Silent
+	return h.State == wire.Up && h.Sync != fleet.InSync && h.Sync != fleet.Silent
 }
 
 // mustAdopt reports whether the hive runs the agent although it is not declared, as after the restore
@@ -97,7 +99,7 @@ func (h *Hive) needsJoin() bool { return h.isOpen() && (h.State == "" || h.Stopp
 
 // isStopping reports whether the app has set the agent offline, and the hive has not confirmed that.
 func (h *Hive) isStopping() bool {
-	return h.Stopped && h.State == wire.Offline && h.Sync != insync.OK && (h.Sync != insync.Silent || h.WasActive)
+	return h.Stopped && h.State == wire.Offline && h.Sync != fleet.InSync && (h.Sync != fleet.Silent || h.WasActive || h.ReportUnreadable)
 }
 
 // target is a version, in the form in which it is compared with many hives.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -241,9 +241,9 @@ func TestStatus_OfAHiveThatIsNotServingSteadily(t *testing.T) {
 		"degraded: h1 is unhealthy: crashed 3 times in 10 minutes: exit status 2": func(h *Hive) { h.Crashes, h.LastExit = 3, "exit status 2" },
 		"healthy: on h1: killed":             func(h *Hive) { h.Notice = "killed" },
 		"healthy: ":                          func(h *Hive) { h.Crashes = 2 },
-		"updating: h1 is pending: refused":   func(h *Hive) { h.Sync, h.Error, h.Starting = insync.AgentError, "refused", true },
-		"degraded: h1 is unhealthy: refused": func(h *Hive) { h.Sync, h.Error = insync.AgentError, "refused" },
-		"degraded: h1 is unhealthy: late":    func(h *Hive) { h.Sync, h.Error, h.Starting, h.DeclaredFor = insync.AgentError, "late", true, 1<<62 },
+		"updating: h1 is pending: refused":   func(h *Hive) { h.Sync, h.Error, h.Starting = fleet.AgentError, "refused", true },
+		"degraded: h1 is unhealthy: refused": func(h *Hive) { h.Sync, h.Error = fleet.AgentError, "refused" },
+		"degraded: h1 is unhealthy: late":    func(h *Hive) { h.Sync, h.Error, h.Starting, h.DeclaredFor = fleet.AgentError, "late", true, 1<<62 },
 	} {
 		o := s.observe()
 		edit(&o.Hives[0])

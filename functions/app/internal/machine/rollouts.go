@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -74,7 +74,7 @@ const reportWait = 10 * time.Second
 // awaitsReports reports whether the candidate's rollout should wait for silent hives before it stops an
 // instance. A restore forgets which hives a rollout had stopped, and only their reports show it.
 func (p *pass) awaitsReports() bool {
-	reports := func(h *Hive) bool { return h.Sync != insync.Silent }
+	reports := func(h *Hive) bool { return h.Sync != fleet.Silent }
 	isDown := slices.ContainsFunc(p.selected, reports) && !slices.ContainsFunc(p.selected, (*Hive).serves)
 	return p.LatestRestore != "" && p.Now.Sub(p.ChangedAt) < reportWait && !isDown &&
 		slices.ContainsFunc(p.selected, func(h *Hive) bool { return h.State == wire.Up && !reports(h) })

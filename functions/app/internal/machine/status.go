@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -69,7 +69,7 @@ func Status(a *App, o Observation) wire.AppStatus {
 // while a silent hive may be serving.
 func (p *pass) shouldServe() bool {
 	return p.Good != nil && !p.Removed && slices.ContainsFunc(p.selected, func(h *Hive) bool { return h.isFailing() }) &&
-		!slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.Sync == insync.Silent && h.Up })
+		!slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.Sync == fleet.Silent && h.Up })
 }
 
 // describeHive returns the state "" for a hive that the app does not manage.
@@ -81,7 +81,7 @@ func (p *pass) describeHive(h *Hive) (state, detail string) {
 	switch {
 	case p.mustStop(h):
 		return wire.AppHivePending, "about to be set offline"
-	case p.Removed && h.isStopping() && h.Sync != insync.Silent && h.DeclaredFor < wire.ReportStale: // an error may be from before
+	case p.Removed && h.isStopping() && h.Sync != fleet.Silent && h.DeclaredFor < wire.ReportStale: // an error may be from before
 		return wire.AppHivePending, "stopping"
 	case p.Removed && h.isStopping():
 		return p.outOfSyncState(h), cmp.Or(h.Error, "its agent may still be running")
@@ -103,13 +103,15 @@ func (p *pass) describeHive(h *Hive) (state, detail string) {
 		return wire.AppHivePending, "no version is good yet"
 	case h.needsJoin():
 		return wire.AppHivePending, "not started yet"
-	case h.Sync == insync.Silent:
+	case h.ReportUnreadable:
+		return wire.AppHiveUnhealthy, h.Error
+	case h.Sync == fleet.Silent:
 		return wire.AppHiveSilent, "the hive is not reporting, so what it runs is unknown"
 	case p.isRestored(h) && p.mustCatchUp(h) && !p.Paused && h.serves():
 		return wire.AppHivePending, "runs a version from before the restore"
 	case h.Crashes >= wire.CrashLimit && h.State == wire.Up:
 		return wire.AppHiveUnhealthy, fmt.Sprintf("crashed %d times in %.0f minutes: %s", h.Crashes, wire.CrashWindow.Minutes(), cmp.Or(h.Error, h.LastExit))
-	case h.Sync != insync.OK:
+	case h.Sync != fleet.InSync:
 		return p.outOfSyncState(h), cmp.Or(h.Error, "the hive has not applied its declaration")
 	case h.State != wire.Up:
 		return wire.AppHiveDrifted, "set " + string(h.State) + " by hand"
@@ -128,7 +130,7 @@ func (p *pass) describeHive(h *Hive) (state, detail string) {
 // outOfSyncState returns the state of a hive that is not in sync.
 func (p *pass) outOfSyncState(h *Hive) string {
 	switch {
-	case h.Sync == insync.Silent:
+	case h.Sync == fleet.Silent:
 		return wire.AppHiveSilent
 	case (h.Error == "" || h.Starting && !h.Held) && h.DeclaredFor < p.pace.Deadline:
 		return wire.AppHivePending
@@ -256,7 +258,7 @@ func (p *pass) adviseOnHost() string {
 	c := p.Candidate
 	i := slices.IndexFunc(p.selected, func(h *Hive) bool { return len(c.Failures) > 0 && h.Name == c.Failures[0].Hive && h.State == wire.Up })
 	if i < 0 || p.selected[i].serves() || !slices.ContainsFunc(p.selected, (*Hive).serves) ||
-		p.selected[i].Sync != insync.Silent && !c.Serves && !p.runsGood(p.selected[i]) {
+		p.selected[i].Sync != fleet.Silent && !c.Serves && !p.runsGood(p.selected[i]) {
 		return ""
 	}
 	return fmt.Sprintf(". If the fault is %s's own, first repair it, or take it out: muster declare set %[1]s %s --state offline", p.selected[i].Name, p.Name)
@@ -267,7 +269,7 @@ func (p *pass) adviseOnHost() string {
 func (p *pass) rollbackGap() string {
 	failures := slices.Concat(p.Candidate.Failures, p.CatchUpFailures)
 	for _, h := range p.selected {
-		if h.State == wire.Up && h.Sync != insync.Silent && !h.Edited && h.Version > p.Good.number() {
+		if h.State == wire.Up && h.Sync != fleet.Silent && !h.Edited && h.Version > p.Good.number() {
 			return fmt.Sprintf("%s still has version %d", h.Name, h.Version)
 		} else if h.State == wire.Up && !h.Edited && h.Version == 0 {
 			return "what " + h.Name + " ran before is unknown"

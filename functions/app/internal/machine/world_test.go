@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"muster/internal/agentconfig"
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -92,7 +92,7 @@ func (w *world) observe() Observation {
 	}
 	for _, h := range w.hives {
 		seen := Hive{
-			Name: h.name, Labels: h.labels, Revision: h.revision, State: h.agent.State, Sync: insync.OK, InSyncFor: time.Hour,
+			Name: h.name, Labels: h.labels, Revision: h.revision, State: h.agent.State, Sync: fleet.InSync, InSyncFor: time.Hour,
 			HasReport: true, WasActive: h.wasActive, Features: append(agentconfig.Features(), wire.FeatureRunner),
 		}
 		if h.agent.State != "" {
@@ -106,11 +106,11 @@ func (w *world) observe() Observation {
 		}
 		seen.Up = h.agent.State == wire.Up && !h.isBroken()
 		if h.silent {
-			seen.Sync = insync.Silent
+			seen.Sync = fleet.Silent
 		} else if h.lost != "" {
-			seen.Sync, seen.Error, seen.Held, seen.Up, seen.WasActive = insync.AgentError, "held", true, true, true
+			seen.Sync, seen.Error, seen.Held, seen.Up, seen.WasActive = fleet.AgentError, "held", true, true, true
 		} else if h.isBroken() {
-			seen.Sync, seen.Error = insync.AgentError, "exit status 1"
+			seen.Sync, seen.Error = fleet.AgentError, "exit status 1"
 		}
 		o.Hives = append(o.Hives, seen)
 	}

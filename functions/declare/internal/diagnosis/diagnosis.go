@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"muster/internal/agentconfig"
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -53,13 +53,13 @@ func ReleaseOf(report *wire.Report) Release {
 // A missing feature is mentioned only if the agent reports an error, because the config may work
 // without the feature. That is the case on a hive that passes configs to a user-supplied command
 // instead of its built-in supervisor (the runner).
-func (r Release) AgentError(h insync.Hive, want insync.Declared, got insync.Reported, needs string) string {
+func (r Release) AgentError(h fleet.Hive, want fleet.Declared, got fleet.Reported, needs string) string {
 	h.Age = 0 // treat the report as fresh, so that a stale report gets the same advice
 	switch {
 	case h.Follows != h.Revision: // the report is for a different revision of the declaration
 		return got.Error
 	// h.Agent returns why the agent is out of sync
-	case r.ignoresConfigs && got.ConfigHash == "" && h.Agent(want, got) == insync.WrongConfig:
+	case r.ignoresConfigs && got.ConfigHash == "" && h.Agent(want, got) == fleet.WrongConfig:
 		return "upgrade this hive: its release does not support configs"
 	case got.Error == "" || want.State == wire.Destroyed:
 		return got.Error

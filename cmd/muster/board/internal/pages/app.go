@@ -7,34 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"muster/internal/fleet"
 	"muster/runtime/spec"
 	"muster/wire"
 )
-
-// appState returns the same state as the overview's section of apps.
-func appState(l wire.AppLine) string {
-	if l.Down {
-		return "down"
-	}
-	return l.State
-}
-
-// appGrade returns the same grade as the overview's section of apps.
-func appGrade(l wire.AppLine) spec.Grade {
-	if l.Down {
-		return spec.Faulty
-	}
-	switch l.State {
-	case wire.AppHealthy:
-		if l.Message != "" { // some hives have drifted or are no longer selected
-			return spec.InProgress
-		}
-		return spec.Healthy
-	case wire.AppUpdating, wire.AppRemoving:
-		return spec.InProgress
-	}
-	return spec.Faulty
-}
 
 func appHiveGrade(state string) spec.Grade {
 	switch state {
@@ -68,8 +44,8 @@ func loadApps(ctx context.Context, src Source, r Route) (Page, error) {
 	}
 	s := newList(r, list.Next, "app", "state", "version", "healthy hives", "detail")
 	for _, l := range list.Apps {
-		grade := appGrade(l)
-		s.addRow(link(apps, l.App), badge(appState(l), grade), version(l.Version), progress(ratioBar("healthy hives", l.Healthy, l.Hives, grade)), text(l.Message))
+		state, grade := fleet.GradeApp(l)
+		s.addRow(link(apps, l.App), badge(state, grade), version(l.Version), progress(ratioBar("healthy hives", l.Healthy, l.Hives, grade)), text(l.Message))
 	}
 	return Page{Sections: []Section{s}}, nil
 }
@@ -79,7 +55,8 @@ func loadApp(ctx context.Context, src Source, r Route) (Page, error) {
 	if err := src.Call(ctx, wire.App, "status", nil, &status, r.Name); err != nil {
 		return Page{}, err
 	}
-	p := Page{State: stateLabel(appState(status.AppLine)), Grade: appGrade(status.AppLine), Message: status.Message, Sections: []Section{appSummary(status)}}
+	state, grade := fleet.GradeApp(status.AppLine)
+	p := Page{State: stateLabel(state), Grade: grade, Message: status.Message, Sections: []Section{appSummary(status)}}
 	// A rollout that has brought the newest version to all hives adds nothing to the summary's link.
 	settled := status.Version == status.Good && status.State != wire.AppUpdating && status.State != wire.AppRollingBack
 	if !settled && wire.ValidName(status.Rollout) {
@@ -99,8 +76,9 @@ func loadApp(ctx context.Context, src Source, r Route) (Page, error) {
 }
 
 func appSummary(status wire.AppStatus) Section {
-	s := Section{Title: "summary", Bars: []Bar{ratioBar("healthy hives", status.Healthy, status.Hives, appGrade(status.AppLine))}}
-	s.addFact("state", badge(appState(status.AppLine), appGrade(status.AppLine)))
+	state, grade := fleet.GradeApp(status.AppLine)
+	s := Section{Title: "summary", Bars: []Bar{ratioBar("healthy hives", status.Healthy, status.Hives, grade)}}
+	s.addFact("state", badge(state, grade))
 	if status.Down && status.State != wire.AppDegraded {
 		s.addFact("meanwhile", text(stateLabel(status.State)))
 	}

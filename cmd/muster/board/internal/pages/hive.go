@@ -12,22 +12,13 @@ import (
 
 	"muster/cmd/muster/glance"
 	"muster/cmd/muster/screen"
+	"muster/internal/fleet"
 	"muster/runtime/spec"
 	"muster/wire"
 )
 
 // needsAttention is displayed for a hive or an agent whose fault does not put it out of sync.
 const needsAttention = "needs attention"
-
-func hiveGrade(state string) spec.Grade {
-	switch state {
-	case wire.HiveInSync:
-		return spec.Healthy
-	case wire.HiveUndeclared:
-		return spec.InProgress
-	}
-	return spec.Faulty
-}
 
 // labelLinks links each label to the list of the hives that have it.
 func labelLinks(labels map[string]string) (c Cell) {
@@ -50,8 +41,8 @@ func loadHives(ctx context.Context, src Source, r Route) (Page, error) {
 	}
 	s := newList(r, found.Next, "hive", "state", "agents", "labels", "problem")
 	for _, h := range found.Hives {
-		state := badge(h.State, hiveGrade(h.State))
-		if h.Error != "" && hiveGrade(h.State) != spec.Faulty {
+		state := badge(h.State, fleet.GradeHive(h.State))
+		if h.Error != "" && fleet.GradeHive(h.State) != spec.Faulty {
 			state = append(state, badge(needsAttention, spec.Faulty)...)
 		}
 		s.addRow(link(hives, h.Hive), state, number(h.Agents), labelLinks(h.Labels), text(h.Error))
@@ -167,8 +158,8 @@ func declaredHive(status wire.HiveStatus, found *wire.HiveFound) Page {
 		p.Message = cmp.Or(p.Message, found.Error)
 	}
 	s, reported := Section{Title: "summary"}, text("never")
-	s.addFact("state", badge(p.State, hiveGrade(p.State)))
-	p.State, p.Grade = stateLabel(p.State), hiveGrade(p.State)
+	s.addFact("state", badge(p.State, fleet.GradeHive(p.State)))
+	p.State, p.Grade = stateLabel(p.State), fleet.GradeHive(p.State)
 	if n := len(status.Undeclared); n > 0 && status.InSync {
 		p.State, p.Grade = "runs "+screen.Count(n, "undeclared agent"), spec.Faulty
 	} else if len(status.NeedsAttention) > 0 && status.InSync {

@@ -8,6 +8,7 @@ import (
 
 	"muster/cmd/muster/glance"
 	"muster/functions/join"
+	"muster/internal/fleet"
 	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -110,24 +111,7 @@ func (r rack) problem() string {
 	return "sled " + first.Baseboard.String() + ": " + first.Problem
 }
 
-// state returns the same state and grade as the overview's section of racks.
-func (r rack) state() (string, spec.Grade) {
-	state := join.State(r.State)
-	joined := state == join.Completed || state == join.Initialized
-	switch {
-	case state == join.Failed:
-		return "failed", spec.Faulty
-	case r.problem() != "" && joined:
-		return "in trouble", spec.Faulty
-	case r.problem() != "" || state == join.InvalidMembershipSize:
-		return "held up", spec.Faulty
-	case r.Change != nil:
-		return "changing", spec.InProgress
-	case joined:
-		return "joined", spec.Healthy
-	}
-	return "joining", spec.InProgress
-}
+func (r rack) state() (string, spec.Grade) { return fleet.GradeRack(&r.RackStatus, r.problem() != "") }
 
 // bars counts the sleds that have finished each stage, like `muster watch rack`.
 func (r rack) bars() []Bar {

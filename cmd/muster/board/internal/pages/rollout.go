@@ -4,24 +4,19 @@ import (
 	"cmp"
 	"context"
 
+	"muster/internal/fleet"
 	"muster/runtime/spec"
 	"muster/wire"
 )
 
 // rolloutGrade grades a rollout that has made its change, and found it healthy, on done of its hives.
 func rolloutGrade(state wire.RolloutStage, done, hives int) spec.Grade {
-	switch state {
-	case wire.RolloutDone:
-		if done < hives { // the others have failed or were skipped
-			return spec.InProgress
-		}
-		return spec.Healthy
+	grade := fleet.GradeRollout(state)
 	// A rollout that ended without finishing needs no attention, but must not look like a success.
-	case wire.RolloutRunning, wire.RolloutPaused, wire.RolloutReturning, wire.RolloutReturned, wire.RolloutCancelled, wire.RolloutSuperseded:
+	if grade == spec.Healthy && (state != wire.RolloutDone || done < hives) {
 		return spec.InProgress
-	case wire.RolloutHalted:
 	}
-	return spec.Faulty
+	return grade
 }
 
 func loadRollouts(ctx context.Context, src Source, r Route) (Page, error) {

@@ -4,20 +4,10 @@ import (
 	"context"
 
 	"muster/cmd/muster/glance"
+	"muster/internal/fleet"
 	"muster/runtime/spec"
 	"muster/wire"
 )
-
-// serviceState grades a service like the overview: only a fresh list with a backend is healthy.
-func serviceState(status string, backends int) (string, spec.Grade) {
-	switch {
-	case status != wire.StatusFresh:
-		return status, spec.Faulty
-	case backends == 0:
-		return "empty", spec.Faulty
-	}
-	return status, spec.Healthy
-}
 
 func loadServices(ctx context.Context, src Source, r Route) (Page, error) {
 	var list wire.Services
@@ -26,7 +16,7 @@ func loadServices(ctx context.Context, src Source, r Route) (Page, error) {
 	}
 	s := newList(r, list.Next, "service", "state", "source", "backends")
 	for _, l := range list.Services {
-		state, backends := badge(serviceState(l.Status, l.Backends)), number(l.Backends)
+		state, backends := badge(fleet.GradeService(l.Status, l.Backends)), number(l.Backends)
 		if l.Error != "" {
 			state = badge(stateUnreadable, spec.Faulty)
 		}
@@ -47,7 +37,7 @@ func loadService(ctx context.Context, src Source, r Route) (Page, error) {
 		return Page{}, err
 	}
 	p := Page{Message: answer.Reason}
-	p.State, p.Grade = serviceState(answer.Status, len(answer.Backends))
+	p.State, p.Grade = fleet.GradeService(answer.Status, len(answer.Backends))
 	summary := Section{Title: "summary"}
 	summary.addFact("state", badge(p.State, p.Grade))
 	summary.addFact("source", text(answer.Source))

@@ -1,10 +1,4 @@
-// Package insync decides whether a hive (a managed host) runs the agents (workloads) that are
-// declared for it. It compares the hive's declaration, which is the desired state, with the hive's
-// latest report, which is the observed state.
-//
-// Start with [Hive.Agent]. Hive status, the fleet summary and rollouts all call it, so they agree
-// on the meaning of "in sync".
-package insync
+package fleet
 
 import (
 	"time"
@@ -12,10 +6,13 @@ import (
 	"muster/wire"
 )
 
+// This file decides whether a hive runs what is declared for it. Hive status, the fleet index, rollouts
+// and apps all call [Hive.Agent], so they agree on the meaning of "in sync".
+
 // Cause is the reason why a hive or an agent is not in sync.
 type Cause uint8
 
-// Values of Cause. The zero value is Silent rather than OK, so a result that was never computed
+// Values of Cause. The zero value is Silent rather than InSync, so a result that was never computed
 // does not pass as healthy.
 const (
 	Silent      Cause = iota // the hive has no recent report
@@ -25,7 +22,7 @@ const (
 	WrongConfig              // the reported config is not the declared one
 	HiveProblem              // the report has a hive-wide problem, such as two hive processes with one name
 	Behind                   // the report is for another revision of the declaration
-	OK                       // in sync
+	InSync                   // in sync
 )
 
 // Hive holds the fields of a declaration and a report that apply to all of a hive's agents.
@@ -55,7 +52,7 @@ type Reported struct {
 }
 
 // Check evaluates the hive-wide conditions and ignores the agents. A whole hive is in sync when
-// Check returns OK and [Hive.Agent] returns OK for every declared agent.
+// Check returns InSync and [Hive.Agent] returns InSync for every declared agent.
 func (h Hive) Check() Cause {
 	switch {
 	case !h.HasReport || h.Age > wire.ReportStale:
@@ -65,10 +62,10 @@ func (h Hive) Check() Cause {
 	case h.Follows != h.Revision:
 		return Behind
 	}
-	return OK
+	return InSync
 }
 
-// Agent returns the reason why one agent is out of sync, or OK. It never returns Behind: an agent
+// Agent returns the reason why one agent is out of sync, or InSync. It never returns Behind: an agent
 // stays in sync while its hive catches up with a change to another agent. The config of a destroyed
 // agent is not compared.
 func (h Hive) Agent(want Declared, got Reported) Cause {
@@ -86,7 +83,7 @@ func (h Hive) Agent(want Declared, got Reported) Cause {
 	case hive == HiveProblem:
 		return HiveProblem
 	}
-	return OK
+	return InSync
 }
 
 // State returns the agent's reported state. It returns wire.StateUnknown if the report does not

@@ -1,10 +1,9 @@
 // Package packed stores the agents (workloads) of one hive (a managed host) in a single string.
 //
-// The in-memory index of all hives and the code that drives rollouts each cache the declaration
-// (desired state) and the report (observed state) of every hive, and there may be hundreds of
-// thousands of hives. A packed list is several times smaller than a slice of structs, and has no
-// pointers for the garbage collector to follow. The encoding is never persisted or sent to another
-// process.
+// The fleet index, rollouts and apps each cache the declaration and the report of every hive, and there
+// may be hundreds of thousands of hives.
+// A packed list is several times smaller than a slice of structs, and has no pointers for the garbage
+// collector to follow. The encoding is never persisted or sent to another process.
 //
 // To build a list, call [Declared.Append] or [Reported.Append] for each agent in name order, and
 // convert the bytes to a [Declaration] or a [Report]. An unset field takes only one byte, so each
@@ -14,24 +13,24 @@ package packed
 import (
 	"encoding/binary"
 
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
 // Declared is one agent of a hive's declaration.
 type Declared struct {
-	Name            string
-	insync.Declared        // State, ConfigHash and Replaces (the last revision that declared a destroyed agent of this name)
-	CanonicalHash   string // hash of the config with sorted keys; "" if that equals ConfigHash
-	Needs           string // hive features that the config requires, separated by spaces
+	Name           string
+	fleet.Declared        // State, ConfigHash and Replaces (the last revision that declared a destroyed agent of this name)
+	CanonicalHash  string // hash of the config with sorted keys; "" if that equals ConfigHash
+	Needs          string // hive features that the config requires, separated by spaces
 }
 
 // Reported is one agent of a hive's report.
 type Reported struct {
-	Name            string
-	insync.Reported // State, ConfigHash and Error
-	Warning         string
-	Since           int64 // when the agent entered its state, in Unix ns by the hive's clock; 0 if unknown
+	Name           string
+	fleet.Reported // State, ConfigHash and Error
+	Warning        string
+	Since          int64 // when the agent entered its state, in Unix ns by the hive's clock; 0 if unknown
 
 	// The ages are in milliseconds, as of the time when the hive created the report.
 	StateAge int64 // how long the agent had been in its state; -1 if unknown
@@ -78,7 +77,7 @@ func (p *Report) Next() (a Reported) {
 // Seek returns the named agent, or the zero value if the list has none. It removes all agents up to
 // and including that name, so successive calls must pass names in strictly ascending order.
 func (d *Declaration) Seek(name string) (a Declared, found bool) {
-	if found = (*reader)(d).skipTo(name, declaredNumbers); found {
+	if _, found = (*reader)(d).skipTo(name, declaredNumbers); found {
 		a = d.Next()
 	}
 	return a, found
@@ -86,10 +85,18 @@ func (d *Declaration) Seek(name string) (a Declared, found bool) {
 
 // Seek is like [Declaration.Seek].
 func (p *Report) Seek(name string) (a Reported, found bool) {
-	if found = (*reader)(p).skipTo(name, reportedNumbers); found {
+	if _, found = (*reader)(p).skipTo(name, reportedNumbers); found {
 		a = p.Next()
 	}
 	return a, found
+}
+
+// Find returns the named agent and its position in the list, or the zero value and -1.
+func (d Declaration) Find(name string) (Declared, int) {
+	if at, found := (*reader)(&d).skipTo(name, declaredNumbers); found {
+		return d.Next(), at
+	}
+	return Declared{}, -1
 }
 
 // appendStrings appends each string, prefixed with its length.
@@ -110,8 +117,8 @@ const agentStrings, declaredNumbers, reportedNumbers = 5, 1, 3
 
 // skipTo drops the agents that sort before name, which is faster than decoding them. It reports
 // whether the next agent has that name. numbers is the count of numeric fields per agent.
-func (r *reader) skipTo(name string, numbers int) bool {
-	for *r != "" && r.peek() < name {
+func (r *reader) skipTo(name string, numbers int) (dropped int, found bool) {
+	for ; *r != "" && r.peek() < name; dropped++ {
 		for range agentStrings {
 			r.string()
 		}
@@ -119,7 +126,7 @@ func (r *reader) skipTo(name string, numbers int) bool {
 			r.uvarint()
 		}
 	}
-	return *r != "" && r.peek() == name
+	return dropped, *r != "" && r.peek() == name
 }
 
 // uvarint is [binary.Uvarint] for a string, which avoids a copy for every field.

@@ -5,14 +5,14 @@ import (
 	"strings"
 	"testing"
 
-	"muster/internal/insync"
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
 func TestSeek_ReturnsWhatWasAppended(t *testing.T) {
 	long := strings.Repeat("x", 300) // its length needs two bytes
-	declared := Declared{"d", insync.Declared{State: wire.Up, ConfigHash: "h", Replaces: math.MaxUint64}, "c", long}
-	reported := Reported{"d", insync.Reported{State: wire.Up, ConfigHash: "h", Error: long}, "w", math.MinInt64, -1, 128}
+	declared := Declared{"d", fleet.Declared{State: wire.Up, ConfigHash: "h", Replaces: math.MaxUint64}, "c", long}
+	reported := Reported{"d", fleet.Reported{State: wire.Up, ConfigHash: "h", Error: long}, "w", math.MinInt64, -1, 128}
 	d := Declaration(declared.Append(Declared{Name: "b"}.Append(nil)))
 	r := Report(reported.Append(Reported{Name: "b"}.Append(nil)))
 	for _, name := range []string{"a", "c", "d", "e"} {

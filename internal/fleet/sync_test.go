@@ -1,4 +1,4 @@
-package insync
+package fleet
 
 import (
 	"testing"
@@ -16,20 +16,20 @@ func TestInSyncNeedsRecentMatchingEvidence(t *testing.T) {
 		change      func(*input)
 		hive, agent Cause
 	}{
-		"matching report":       {func(*input) {}, OK, OK},
+		"matching report":       {func(*input) {}, InSync, InSync},
 		"no report":             {func(in *input) { in.HasReport = false }, Silent, Silent},
 		"stale report":          {func(in *input) { in.Age++ }, Silent, Silent},
 		"duplicate hive":        {func(in *input) { in.Problem = "duplicate" }, HiveProblem, HiveProblem},
-		"another agent changed": {func(in *input) { in.Revision++ }, Behind, OK},
-		"agent not listed":      {func(in *input) { in.got = Reported{} }, OK, WrongState},
-		"agent error":           {func(in *input) { in.got.Error = "exit status 1" }, OK, AgentError},
-		"old config":            {func(in *input) { in.got.ConfigHash = "b" }, OK, WrongConfig},
-		"corrupt declaration":   {func(in *input) { in.want.State = "" }, OK, Unreadable},
+		"another agent changed": {func(in *input) { in.Revision++ }, Behind, InSync},
+		"agent not listed":      {func(in *input) { in.got = Reported{} }, InSync, WrongState},
+		"agent error":           {func(in *input) { in.got.Error = "exit status 1" }, InSync, AgentError},
+		"old config":            {func(in *input) { in.got.ConfigHash = "b" }, InSync, WrongConfig},
+		"corrupt declaration":   {func(in *input) { in.want.State = "" }, InSync, Unreadable},
 		"predecessor reported":  {func(in *input) { in.Revision, in.want.Replaces = 9, 8 }, Behind, WrongState},
-		"copied replaces":       {func(in *input) { in.want.Replaces = 500 }, OK, OK},
+		"copied replaces":       {func(in *input) { in.want.Replaces = 500 }, InSync, InSync},
 		"destroyed, config dropped": {func(in *input) {
 			in.want, in.got.State = Declared{State: wire.Destroyed}, wire.Destroyed
-		}, OK, OK},
+		}, InSync, InSync},
 	} {
 		in := input{
 			Hive{Revision: 7, HasReport: true, Follows: 7, Age: wire.ReportStale},

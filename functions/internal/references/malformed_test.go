@@ -1,0 +1,50 @@
+package references
+
+import (
+	"testing"
+
+	"muster/internal/testing/malformed"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+func holdersOf(declarations, reports store.Log) Holders {
+	return Holders{store.NewMemory(wire.BucketApps), store.NewMemory(wire.BucketRollouts), declarations, reports}
+}
+
+func TestMalformedDeclarations_GrantAndReleaseNothing(t *testing.T) {
+	key := SecretKey("db", "a")
+	for record, verdict := range malformed.Declarations(usingDB("a")) {
+		declarations, isUp := store.NewMemory(wire.BucketWanted), verdict == malformed.Up
+		declarations.Put("h", []byte(record))
+		if used, err := holdersOf(declarations, nil).Scan(t.Context()); (err == nil) != isUp || isUp && used.Holder(key) == "" {
+			t.Errorf("%s: %v, %v", record, used, err)
+		}
+		if err := CheckDeclared(t.Context(), declarations, "h", key); (err == nil) != isUp {
+			t.Errorf("%s: %v", record, err)
+		}
+	}
+}
+
+func TestScan_FailsIfADuplicateFieldMayHideAReference(t *testing.T) {
+	record := `{"agents":{"web":{"state":"up","config":` + usingDB("a") + `,"config":{}}}}`
+	if err := (InUse{}).addDeclaration(wire.Revision{Key: "h", Revision: 1, Value: []byte(record)}); err == nil {
+		t.Error("the agent is taken to refer to nothing")
+	}
+}
+
+func TestMalformedReports_KeepTheHistoryOfOnlyTheirHive(t *testing.T) {
+	for _, record := range malformed.Reports() {
+		declarations, reports := store.NewMemory(wire.BucketWanted), store.NewMemory(wire.BucketReported)
+		for _, hive := range []string{"bad", "good"} {
+			declarations.Put(hive, []byte(`{"agents":{"web":{"state":"up","config":`+usingDB(hive)+`}}}`))
+			declarations.Put(hive, []byte(`{"agents":{"web":{"state":"up"}}}`))
+		}
+		reports.Put("bad", []byte(record))
+		reports.Put("good", []byte(`{"agents":{"web":{"state":"up"}}}`))
+		used, err := holdersOf(declarations, reports).ScanForCollection(t.Context())
+		if err != nil || used.Holder(SecretKey("db", "bad")) == "" || used.Holder(SecretKey("db", "good")) != "" {
+			t.Errorf("%s: %v, %v", record, used, err)
+		}
+	}
+}
