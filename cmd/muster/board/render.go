@@ -26,7 +26,7 @@ var templates = sync.OnceValue(func() *template.Template {
 		"timestamp": timestamp,
 		"age":       func(now, then time.Time) string { return screen.Age(now.Sub(then)) },
 		"cell":      func(p objectPage, s pages.Section, c pages.Cell) cell { return cell{p.frame, s, c} },
-		"bar":       func(s pages.Section, b pages.Bar) pages.Bar { b.Grade = s.Shown(b.Grade); return b },
+		"bar":       func(s pages.Section, b pages.Bar) pages.Bar { b.Grade = s.DisplayGrade(b.Grade); return b },
 	}).ParseFS(templateFiles, "templates/*.html"))
 })
 

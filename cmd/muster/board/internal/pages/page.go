@@ -110,8 +110,8 @@ func (p *Page) Same(o *Page) bool {
 	return reflect.DeepEqual(withoutTimes(*p), withoutTimes(*o))
 }
 
-// Shown returns the grade with which to display something of grade g in the section.
-func (s Section) Shown(g spec.Grade) spec.Grade {
+// DisplayGrade returns the grade with which to display something of grade g in the section.
+func (s Section) DisplayGrade(g spec.Grade) spec.Grade {
 	if s.Failure != nil {
 		return glance.Unknown
 	}
