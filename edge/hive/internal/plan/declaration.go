@@ -5,8 +5,7 @@ import (
 	"muster/wire"
 )
 
-// declaredAgent is one agent's entry in a declaration, the JSON record that holds the desired state
-// of all agents (managed programs) of a hive (a managed host).
+// declaredAgent is one agent's entry in a declaration.
 type declaredAgent struct {
 	state  wire.State // "" if the entry is invalid
 	config string     // a JSON object, verbatim; "" for none
