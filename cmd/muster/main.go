@@ -12,7 +12,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
-	"slices"
 	"syscall"
 
 	"github.com/alecthomas/kong"
@@ -24,6 +23,7 @@ import (
 	"muster/cmd/muster/internal/admin"
 	"muster/cmd/muster/internal/apply"
 	"muster/cmd/muster/internal/discover"
+	"muster/cmd/muster/internal/hivelist"
 	"muster/cmd/muster/internal/scaffold"
 	"muster/cmd/muster/manual"
 	"muster/cmd/muster/perms"
@@ -43,7 +43,7 @@ type commands struct {
 	Server   serve.Server     `cmd:"" help:"Run a production node: NATS with TLS and users, and all functions."`
 	Serve    serve.Command    `cmd:"" help:"Serve functions on an existing NATS server or cluster."`
 	Sled     edge.Sled        `cmd:"" help:"Run on a sled: take part in the rack's trust quorum, start its agent and apply its network config."`
-	Hive     edge.Hive        `cmd:"" help:"Run on a hive: apply its declaration and report its state."`
+	Hive     hiveCommands     `cmd:"" help:"Run on a hive: apply its declaration and report its state."`
 	User     admin.User       `cmd:"" help:"Manage the users of muster server."`
 	Login    admin.Login      `cmd:"" help:"Enrol with a token, and save a NATS context."`
 	Backup   admin.Backup     `cmd:"" help:"Write all of Muster's data to one file, while it keeps running."`
@@ -65,11 +65,17 @@ type commands struct {
 	Man        manual.Man        `cmd:"" help:"Print the manual page."`
 }
 
+// hiveCommands holds the daemon `muster hive` and the command `muster hive list`.
+type hiveCommands struct {
+	Run  edge.Hive        `cmd:"" default:"withargs" hidden:"" help:"Run on a hive (the default for muster hive)."`
+	List hivelist.Command `cmd:"" help:"List the hives with their state, version and labels."`
+}
+
 func main() {
 	// A Go program that crashes exits with 2, which means a usage error and keeps systemd from
 	// restarting it. This setting ends it with SIGABRT instead. Only the units disable core
 	// dumps, which would hold secrets, so it applies only under systemd.
-	if os.Getenv("INVOCATION_ID") != "" && slices.Contains(daemonCommands, cli.CommandName(os.Args[1:])) {
+	if os.Getenv("INVOCATION_ID") != "" && isDaemon(os.Args[1:]) {
 		debug.SetTraceback("crash")
 	}
 	if needsInit(os.Args) { // a daemon that runs as PID 1, as in a container

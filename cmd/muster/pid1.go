@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/cmdline"
 )
 
 // This file is a minimal init process, like tini, for when muster runs as PID 1 in a container.
@@ -20,9 +21,18 @@ import (
 // daemonCommands are the long-running subcommands, whose child processes may leave orphans.
 var daemonCommands = []string{"hive", "sled", "serve", "server", "up", "register"}
 
+// isDaemon reports whether args, which omit the program's name, select a daemon command.
+func isDaemon(args []string) bool {
+	_, rest := cmdline.CutShared(args)
+	if len(rest) == 0 || rest[0] == "hive" && cli.CommandName(rest[1:]) == "list" {
+		return false
+	}
+	return slices.Contains(daemonCommands, rest[0])
+}
+
 // needsInit reports whether this process is PID 1 and args (os.Args) selects a daemon command.
 func needsInit(args []string) bool {
-	return os.Getpid() == 1 && len(args) > 1 && slices.Contains(daemonCommands, cli.CommandName(args[1:]))
+	return os.Getpid() == 1 && len(args) > 1 && isDaemon(args[1:])
 }
 
 // forwardedSignals are the signals that PID 1 forwards to its child. A signal that was ignored when

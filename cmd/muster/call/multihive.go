@@ -76,20 +76,13 @@ func (m multiHiveFlags) listByLabels(ctx context.Context, client *caller.Client,
 	if len(labels) == 0 {
 		return nil, cmdio.UsageErrorf("--select needs at least one label")
 	}
-	for after := ""; ; {
-		var page wire.Hives
-		if err := client.Request(ctx, wire.Subject(wire.Declare, "list"), wire.HiveQuery{Select: labels, After: after}, &page); err != nil {
-			return nil, err
-		}
-		for _, h := range page.Hives {
-			if hives = append(hives, h.Hive); h.Error != "" {
-				unreadable[h.Hive] = h.Error
-			}
-		}
-		if after = page.Next; after == "" {
-			return hives, nil
+	lines, err := client.ListHives(ctx, labels)
+	for _, h := range lines {
+		if hives = append(hives, h.Hive); h.Error != "" {
+			unreadable[h.Hive] = h.Error
 		}
 	}
+	return hives, err
 }
 
 // runOnHives sends the op's request once for each selected hive and prints the replies. ids are the

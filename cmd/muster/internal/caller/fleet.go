@@ -28,9 +28,13 @@ func (c *Client) HiveStatus(ctx context.Context, hive string) (status wire.HiveS
 	return status, hasReported, nil
 }
 
-// ReadLabels returns the labels of the hives that match query, by hive.
-func (c *Client) ReadLabels(ctx context.Context, query wire.HiveSearch) (map[string]map[string]string, error) {
-	stored, deadline := map[string]map[string]string{}, time.Now().Add(c.timeout)
+// ErrStaleIndex means that the replica's fleet index may be out of date.
+var ErrStaleIndex = cli.Exit(cli.Unavailable, errors.New("the hives' current state cannot be read; see muster status"))
+
+// SearchHives returns all pages of declare.search. While a page is stale, it retries until the timeout,
+// and then returns [ErrStaleIndex].
+func (c *Client) SearchHives(ctx context.Context, query wire.HiveSearch) (hives []wire.HiveFound, err error) {
+	deadline := time.Now().Add(c.timeout)
 	for query.Limit = wire.PageMax; ; {
 		var page wire.HivesFound
 		if err := c.Request(ctx, wire.Subject(wire.Declare, "search"), query, &page); err != nil {
@@ -38,15 +42,38 @@ func (c *Client) ReadLabels(ctx context.Context, query wire.HiveSearch) (map[str
 		}
 		if page.Stale { // as while JetStream replaces a leader
 			if time.Until(deadline) < retryMax || !ctxtime.Sleep(ctx, retryMax) {
-				return nil, cli.Exit(cli.Unavailable, errors.New("the hives' current labels cannot be read; see muster status"))
+				return nil, ErrStaleIndex
 			}
 			continue
 		}
-		for _, h := range page.Hives {
-			stored[h.Hive] = h.Labels
+		if hives, query.After = append(hives, page.Hives...), page.Next; query.After == "" {
+			return hives, nil
 		}
-		if query.After = page.Next; query.After == "" {
-			return stored, nil
+	}
+}
+
+// ReadLabels returns the labels of the hives that match query, by hive.
+func (c *Client) ReadLabels(ctx context.Context, query wire.HiveSearch) (map[string]map[string]string, error) {
+	hives, err := c.SearchHives(ctx, query)
+	if errors.Is(err, ErrStaleIndex) {
+		err = cli.Exit(cli.Unavailable, errors.New("the hives' current labels cannot be read; see muster status"))
+	}
+	labels := map[string]map[string]string{}
+	for _, h := range hives {
+		labels[h.Hive] = h.Labels
+	}
+	return labels, err
+}
+
+// ListHives returns all pages of declare.list.
+func (c *Client) ListHives(ctx context.Context, selector map[string]string) (hives []wire.HiveLine, err error) {
+	for query := (wire.HiveQuery{Select: selector}); ; {
+		var page wire.Hives
+		if err := c.Request(ctx, wire.Subject(wire.Declare, "list"), query, &page); err != nil {
+			return nil, err
+		}
+		if hives, query.After = append(hives, page.Hives...), page.Next; query.After == "" {
+			return hives, nil
 		}
 	}
 }
