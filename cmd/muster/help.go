@@ -89,10 +89,8 @@ func (commands) Overview() string {
 			fmt.Fprintf(&b, "  %-12s%s\n", c.name, c.summary)
 		}
 	}
-	b.WriteString("\n")
-	paragraph("To try Muster, run muster up. For a command's subcommands and flags, run muster <command> --help. " +
-		ownFunctions + " For the version, run muster --version.")
-	b.WriteString("\n")
+	b.WriteString("\nTo try Muster, run muster up. For its version, run muster --version.\n")
+	b.WriteString("For a command's subcommands and flags, run muster <command> --help.\n" + ownFunctions + "\n\n")
 	paragraph(cli.Codes)
 	return b.String()
 }
