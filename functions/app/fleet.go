@@ -245,6 +245,9 @@ func (f *fleetCache) observe(app string, selector machine.Selector, rollouts map
 				observed.Sync = fleet.Silent
 			}
 		}
+		if len(o.Hives) == cap(o.Hives) { // append grows a large slice by only a quarter, and copying dominates
+			o.Hives = slices.Grow(o.Hives, len(o.Hives))
+		}
 		o.Hives = append(o.Hives, observed)
 	}
 	return o

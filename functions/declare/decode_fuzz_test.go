@@ -14,7 +14,6 @@ import (
 
 	"muster/internal/fleet"
 	"muster/internal/testing/malformed"
-	"muster/runtime/store"
 	"muster/wire"
 )
 
@@ -54,7 +53,7 @@ func FuzzDecodeDeclaration(f *testing.F) {
 func referenceDocument(value []byte) (*document, error) {
 	d := &document{size: len(`{"agents":{}}`), agentsJSON: []byte(`{}`)}
 	sawAgents := false
-	err := store.EachMember(value, func(name string, quoted, raw jsontext.Value) error {
+	err := referenceMembers(value, func(name string, quoted, raw jsontext.Value) error {
 		if name != "agents" {
 			d.unknownFields = append(d.unknownFields, fleet.Field{Name: name, RawName: bytes.Clone(quoted), Raw: bytes.Clone(raw)})
 			// A restore must not make a full declaration unchangeable. Its mark is not in replies, so
@@ -69,7 +68,7 @@ func referenceDocument(value []byte) (*document, error) {
 		}
 		sawAgents = true
 		d.agentsJSON = bytes.Clone(raw)
-		return store.EachMember(raw, func(name string, quoted, raw jsontext.Value) error {
+		return referenceMembers(raw, func(name string, quoted, raw jsontext.Value) error {
 			a := referenceAgent(name, raw)
 			d.agents = append(d.agents, a)
 			d.size += len(appendName(nil, name)) + len(a.raw) + len(`:,`)
@@ -104,7 +103,7 @@ func referenceAgent(name string, raw []byte) agent {
 	a := agent{name: name, raw: bytes.Clone(raw)}
 	a.replyJSON = a.raw
 	states, configs := 0, 0
-	err := store.EachMember(a.raw, func(field string, _, value jsontext.Value) error {
+	err := referenceMembers(a.raw, func(field string, _, value jsontext.Value) error {
 		if field == wire.Replaces {
 			if json.Unmarshal(value, &a.replaces) != nil { // not a revision number; edited manually
 				a.replaces = 0
@@ -141,4 +140,41 @@ func referenceAgent(name string, raw []byte) agent {
 		a.state, a.stateStart, a.stateEnd = "", 0, 0
 	}
 	return a
+}
+
+func referenceMembers(object []byte, f func(name string, quoted, raw jsontext.Value) error) error {
+	dec := jsontext.NewDecoder(bytes.NewBuffer(object), jsontext.AllowDuplicateNames(true))
+	if dec.PeekKind() != '{' {
+		return errors.New("not a JSON object")
+	}
+	if _, err := dec.ReadToken(); err != nil {
+		return fmt.Errorf("read object: %w", err)
+	}
+	for dec.PeekKind() == '"' {
+		quoted, err := dec.ReadValue()
+		if err != nil {
+			return fmt.Errorf("read field: %w", err)
+		}
+		end := int(dec.InputOffset())
+		quoted = object[end-len(quoted) : end]
+		name, err := jsontext.AppendUnquote(nil, quoted)
+		if err != nil {
+			return fmt.Errorf("read field name: %w", err)
+		}
+		raw, err := dec.ReadValue()
+		if err != nil {
+			return fmt.Errorf("read field value: %w", err)
+		}
+		end = int(dec.InputOffset())
+		if err := f(string(name), quoted, object[end-len(raw):end]); err != nil {
+			return err
+		}
+	}
+	if _, err := dec.ReadToken(); err != nil {
+		return fmt.Errorf("read object: %w", err)
+	}
+	if rest := bytes.TrimLeft(object[dec.InputOffset():], " \t\r\n"); len(rest) > 0 {
+		return errors.New("unexpected data after the JSON object")
+	}
+	return nil
 }

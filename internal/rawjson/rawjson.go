@@ -6,16 +6,29 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/go-json-experiment/json/jsontext"
 )
+
+// reader is pooled, because a declaration needs one for each of its agents.
+type reader struct {
+	input   bytes.Buffer
+	decoder jsontext.Decoder
+}
+
+var readers = sync.Pool{New: func() any { return new(reader) }}
 
 // EachMember calls f for each field of a JSON object. It passes the decoded name, and the encoded
 // name (quoted) and value (raw) as subslices of object. Duplicate names are allowed at any depth:
 // they do not matter in fields that the caller ignores, and the caller can detect them itself in
 // the fields that it reads.
 func EachMember(object []byte, f func(name string, quoted, raw jsontext.Value) error) error {
-	dec := jsontext.NewDecoder(bytes.NewBuffer(object), jsontext.AllowDuplicateNames(true))
+	r := readers.Get().(*reader)
+	defer readers.Put(r)
+	r.input = *bytes.NewBuffer(object)
+	dec := &r.decoder
+	dec.Reset(&r.input, jsontext.AllowDuplicateNames(true))
 	if dec.PeekKind() != '{' {
 		return errors.New("not a JSON object")
 	}
@@ -29,9 +42,11 @@ func EachMember(object []byte, f func(name string, quoted, raw jsontext.Value) e
 		}
 		end := int(dec.InputOffset())
 		quoted = object[end-len(quoted) : end]
-		name, err := jsontext.AppendUnquote(nil, quoted)
-		if err != nil {
-			return fmt.Errorf("read field name: %w", err)
+		name := quoted[1 : len(quoted)-1]
+		if bytes.IndexByte(name, '\\') >= 0 {
+			if name, err = jsontext.AppendUnquote(nil, quoted); err != nil {
+				return fmt.Errorf("read field name: %w", err)
+			}
 		}
 		raw, err := dec.ReadValue()
 		if err != nil {
