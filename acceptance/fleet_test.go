@@ -105,7 +105,7 @@ func TestFleet_OnTwoReplicas(t *testing.T) {
 // A user of the first release may neither scan nor read labels.
 func TestFleet_ListWithAUserOfTheFirstRelease(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		first := spec.NeededOf(builtin.Values(), wire.Inbox(replicaUser))
+		first := spec.RequiredPermissionsOf(builtin.Values(), wire.Inbox(replicaUser))
 		s := serverWithUsers(t, "{user: root, password: less}\n"+userConfig(replicaUser, permissions{publish: first.Publish, subscribe: first.Subscribe}, true))
 		serveAs(t, strings.Replace(s.URL(), "//", "//"+replicaUser+":less@", 1), "declare")
 		nc := natstest.Connect(t, s.URL(), nats.UserInfo("root", "less"))

@@ -98,7 +98,7 @@ func removeEachPermission(t *testing.T, fn runtime.Function) {
 
 // readinessWithout returns what readiness must report when fn lacks one permission.
 func readinessWithout(fn runtime.Function, what string) (want string, holds func(ready bool, report string) bool) {
-	first := spec.NeededOf([]runtime.Function{fn}, wire.Inbox("function."+fn.Name))
+	first := spec.RequiredPermissionsOf([]runtime.Function{fn}, wire.Inbox("function."+fn.Name))
 	_, subject, _ := strings.Cut(what, " to ")
 	switch {
 	case strings.HasSuffix(what, wire.APIUserInfo):

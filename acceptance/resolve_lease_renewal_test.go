@@ -32,7 +32,7 @@ func TestLease_OfAgents(t *testing.T) {
 		startResolve(t, url, "resolve")
 		nc := natstest.Connect(t, url)
 		var taken, refused atomic.Bool
-		agent := func(hive, name string, ttl time.Duration, b lease.Backend, serves bool) *lease.Keeper {
+		agent := func(hive, name string, ttl time.Duration, b lease.Backend, serves bool) *lease.Renewer {
 			k := lease.Announce(nc, hive, name, lease.Options{TTL: ttl, Log: slog.New(slog.DiscardHandler), Told: func(p error) {
 				taken.CompareAndSwap(false, lease.Taken(p))
 				refused.CompareAndSwap(false, lease.Refused(p))

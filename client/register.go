@@ -38,9 +38,9 @@ func Register(ctx context.Context, nc *nats.Conn, service, backend, address stri
 	renewer.Set(lease.Backend{Service: service, Address: address}, serving)
 	select {
 	case <-ctx.Done():
-		return renewer.End() // deregisters the backend and stops renewing
+		return renewer.Deregister() // deregisters the backend and stops renewing
 	case err := <-renewer.Rejected():
-		_ = renewer.End() // The rejection is the more useful error.
+		_ = renewer.Deregister() // The rejection is the more useful error.
 		return err
 	case <-closed:
 		renewer.Leave() // stops renewing without deregistering; the registration will expire

@@ -156,7 +156,7 @@ func NewChangeSet() *ChangeSet { return watch.NewChangeSet() }
 // whether a group's deleted keys are retained; both may be nil. See [watch.NewMirror].
 func NewMirror[T any](b *Bus, spec BucketSpec, parse func([]byte) (T, error), onChange func(group string), keep func(group string) bool) *Mirror[T] {
 	safeParse := func(value []byte) (v T, err error) {
-		err = store.Try(func() (err error) { v, err = parse(value); return err })
+		err = store.CatchPanic(func() (err error) { v, err = parse(value); return err })
 		return v, err
 	}
 	return watch.NewMirror(b.link, spec.Name, spec.Records(), b.Bucket(spec), safeParse, onChange, keep)

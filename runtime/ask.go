@@ -33,7 +33,7 @@ func (b *Bus) Ask(ctx context.Context, subject string, body, reply any) error {
 	if h, ok := body.(interface{ Headers() map[string]string }); ok {
 		header = h.Headers()
 	}
-	err := store.Try(func() error { return ask.Send(ctx, b.link.NC, subject, header, body, reply) })
+	err := store.CatchPanic(func() error { return ask.Send(ctx, b.link.NC, subject, header, body, reply) })
 	if _, panicked := errors.AsType[*store.Panic](err); panicked {
 		return wire.Errorf(wire.Internal, "cannot decode the reply").Because(err)
 	}

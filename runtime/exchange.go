@@ -48,7 +48,7 @@ func (x *exchange) runsInline() bool { return x.op.Hot() && len(x.in.Data) <= ma
 // serve runs the handler and converts a panic into an error. Even if the handler never
 // returns, the service's deadline tracker calls timeOut before the caller's deadline.
 func (x *exchange) serve() {
-	if err := store.Try(x.handle); err != nil {
+	if err := store.CatchPanic(x.handle); err != nil {
 		x.done(nil, err)
 	}
 }
@@ -140,7 +140,7 @@ func (x *exchange) fail(err error) {
 	// If the handler rejected a field of the decoded body (in.Read is true once it is decoded), add
 	// the field's position in the JSON text to the error.
 	if e.Code == wire.InvalidRequest && x.in.Read {
-		e = payload.Pointed(e, x.in.Data)
+		e = payload.WithPosition(e, x.in.Data)
 	}
 	x.responder.fail(x, e)
 }

@@ -34,8 +34,7 @@ func (b *Bus) checkPermissions(ctx context.Context, fns []Function) Check {
 		c.Detail = "unknown: cannot decode the server's reply to " + wire.APIUserInfo
 		return c
 	}
-	// NeededOf returns the mandatory permissions, and PermissionsOf adds those of newer features.
-	if missing := missingPermissions(&info, spec.NeededOf(fns, b.inboxPrefix())); len(missing) > 0 {
+	if missing := missingPermissions(&info, spec.RequiredPermissionsOf(fns, b.inboxPrefix())); len(missing) > 0 {
 		c.OK, c.Detail = false, wire.PermissionDenied+": this user may not "+strings.Join(missing, "; ")
 	} else if missing := missingPermissions(&info, PermissionsOf(fns, b.inboxPrefix())); len(missing) > 0 {
 		c.Detail = "newer features are disabled; run muster perms again, reload the servers and restart this process. This user may not " + strings.Join(missing, "; ")

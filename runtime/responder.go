@@ -69,7 +69,7 @@ func (requestResponder) succeed(x *exchange, reply any) {
 	buffer := replyBuffers.Get().(*[]byte)
 	defer replyBuffers.Put(buffer)
 	var data []byte
-	err := store.Try(func() (err error) { data, err = payload.Encode((*buffer)[:0], reply); return err })
+	err := store.CatchPanic(func() (err error) { data, err = payload.Encode((*buffer)[:0], reply); return err })
 	if err != nil {
 		x.metrics.countPanic(err) // counts err only if it is a panic
 		x.fail(fmt.Errorf("encode reply: %w", err))

@@ -20,3 +20,6 @@ func MemoSubjects(bucket string) string { return IdempotencySubjects(bucket) }
 func TriggerMemoKey(op string, ids []string, triggerID string) string {
 	return TriggerIdempotencyKey(op, ids, triggerID)
 }
+
+// Deprecated: Use [MarkerOf].
+func Marked(header map[string][]string) (marker, purge bool) { return MarkerOf(header) }

@@ -26,9 +26,9 @@ func (r Revision) First(name string) string { return firstValue(r.Header, name) 
 // hand, as with `nats kv del`, does not.
 func (r Revision) Removal() bool { return r.Marker && !r.Purge && r.First(HeaderCEType) != "" }
 
-// Marked derives [Revision.Marker] and [Revision.Purge] from the headers of a bucket message. An
+// MarkerOf derives [Revision.Marker] and [Revision.Purge] from the headers of a bucket message. An
 // expiry counts as a purge.
-func Marked(header map[string][]string) (marker, purge bool) {
+func MarkerOf(header map[string][]string) (marker, purge bool) {
 	switch firstValue(header, HeaderKVOperation) {
 	case KVDelete:
 		return true, false

@@ -111,8 +111,8 @@ type Hive struct {
 	cancelChange, cancelCheck map[string]context.CancelFunc // for work in progress, by agent name
 	cancelFetch               map[string]context.CancelFunc
 	downloader                *assets.Downloader
-	source                    *assets.Source           // fetches agents' files and secrets
-	leases                    map[string]*lease.Keeper // renew the agents' service registrations, by agent name
+	source                    *assets.Source            // fetches agents' files and secrets
+	leases                    map[string]*lease.Renewer // renew the agents' service registrations, by agent name
 }
 
 // Open creates a hive. If c.Store is set, Open locks that directory. With c.Run or c.Demo, it also
@@ -120,7 +120,7 @@ type Hive struct {
 func Open(c Config) (*Hive, error) {
 	h := &Hive{
 		Config: c, reports: reportState{lastOutcome: storedInFull}, events: make(chan func(), 64), checkResults: make(chan checkResult, plan.MaxConcurrentChecks),
-		cancelChange: map[string]context.CancelFunc{}, cancelCheck: map[string]context.CancelFunc{}, leases: map[string]*lease.Keeper{},
+		cancelChange: map[string]context.CancelFunc{}, cancelCheck: map[string]context.CancelFunc{}, leases: map[string]*lease.Renewer{},
 		cancelFetch: map[string]context.CancelFunc{}, downloader: assets.NewDownloader(c.Bus),
 	}
 	h.source = assets.NewSource(c.Name, c.Bus.Ask, h.downloader)

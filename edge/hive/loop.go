@@ -99,7 +99,7 @@ func (h *Hive) shutdown() {
 		if h.plan.WantsLease(name) && !h.Demo { // a demo hive stops its agents when it exits
 			renewer.Leave() // stops renewing without deregistering
 		} else {
-			h.tasks.Go(func() { _ = renewer.End() }) // on failure the lease expires
+			h.tasks.Go(func() { _ = renewer.Deregister() }) // on failure the lease expires
 		}
 	}
 	h.tasks.Wait()
@@ -325,7 +325,7 @@ func (h *Hive) updateLeases(ctx context.Context) {
 }
 
 // newRenewer returns a lease renewer that passes its results to the plan until the agent is pruned.
-func (h *Hive) newRenewer(ctx context.Context, name string) (renewer *lease.Keeper) {
+func (h *Hive) newRenewer(ctx context.Context, name string) (renewer *lease.Renewer) {
 	post := func(event func()) {
 		h.post(ctx, func() {
 			if h.leases[name] == renewer {
@@ -355,7 +355,7 @@ func (h *Hive) prune() {
 		}
 		if renewer := h.leases[name]; renewer != nil {
 			delete(h.leases, name)
-			h.tasks.Go(func() { _ = renewer.End() }) // on failure the lease expires
+			h.tasks.Go(func() { _ = renewer.Deregister() }) // on failure the lease expires
 		}
 	}
 }

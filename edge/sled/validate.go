@@ -22,7 +22,7 @@ func (l *problems) add(field, format string, args ...any) {
 // addViolations adds the rule violations in err, an error from package quorum that may be nil.
 // prefix is prepended to each field path.
 func (l *problems) addViolations(prefix string, err error) {
-	for _, b := range quorum.Broken(err) {
+	for _, b := range quorum.Violations(err) {
 		l.add(prefix+b.Field, "%s (rule %s)", b.Problem, b.Rule)
 	}
 }

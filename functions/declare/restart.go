@@ -69,7 +69,7 @@ func (f *function) withPins(ctx context.Context, origin store.Origin, changes []
 		return
 	}
 	go func() {
-		if err := store.Try(func() error { return f.pin(ctx, changes, next) }); err != nil {
+		if err := store.CatchPanic(func() error { return f.pin(ctx, changes, next) }); err != nil {
 			respond(nil, err)
 		}
 	}()

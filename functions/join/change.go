@@ -63,9 +63,9 @@ func (f *function) applyChange(ctx context.Context, rack string, from store.Orig
 	return f.racks.Update(ctx, rack, from, func(doc *machine.Record, revision uint64) (bool, error) {
 		now := f.Now()
 		// If several racks list the same sled, the rack that last added a sled at the lowest
-		// revision gets it. Dated stores that revision in the record, so that a write that adds no
+		// revision gets it. Update stores that revision in the record, so that a write that adds no
 		// sled does not count as a newer claim.
-		changed, err := doc.Dated(revision, func() (bool, error) { return request(doc, now) })
+		changed, err := doc.Update(revision, func() (bool, error) { return request(doc, now) })
 		*from.Note = strconv.AppendUint(nil, doc.At(now).CurrentGeneration(), 10)
 		return changed, err
 	})
@@ -75,7 +75,7 @@ func (f *function) applyChange(ctx context.Context, rack string, from store.Orig
 func (f *function) members(ctx context.Context, r *spec.Request[wire.RackMembers]) (any, error) {
 	rack, problems := r.IDs[0], rackconfig.CheckPeers(r.Body.TrustQuorumPeers)
 	peers := slices.SortedFunc(slices.Values(r.Body.TrustQuorumPeers), wire.Baseboard.Compare)
-	for _, b := range quorum.Broken(quorum.CheckSize("trust_quorum_peers", len(peers))) {
+	for _, b := range quorum.Violations(quorum.CheckSize("trust_quorum_peers", len(peers))) {
 		problems = append(problems, wire.Problem{Field: b.Field, Problem: b.Problem})
 	}
 	if len(problems) > 0 {

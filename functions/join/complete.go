@@ -40,7 +40,7 @@ func (f *function) complete(ctx context.Context, r *spec.Request[struct{}]) (any
 	result, err := f.racks.Update(ctx, rack, store.Origin{RequestID: r.Origin.RequestID, Trace: r.Origin.Trace, Cause: r.Origin.Cause},
 		func(doc *machine.Record, revision uint64) (bool, error) {
 			before = doc.Clone()
-			return doc.Dated(revision, func() (changed bool, err error) {
+			return doc.Update(revision, func() (changed bool, err error) {
 				changed, done, generation, err = machine.Complete(doc)
 				return changed, err
 			})

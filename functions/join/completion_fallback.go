@@ -53,7 +53,7 @@ func (f *function) watchCompletions(ctx context.Context) {
 			}
 			drivers.Go(func() {
 				defer driven.Delete(rack)
-				if err := store.Try(func() error { f.driveCompletion(ctx, rack); return nil }); err != nil {
+				if err := store.CatchPanic(func() error { f.driveCompletion(ctx, rack); return nil }); err != nil {
 					f.log.Error("cannot complete the join", "rack", rack, "cause", err)
 				}
 			})

@@ -156,7 +156,7 @@ func (d *sledDiscovery) reconcile(ctx context.Context, now time.Time) (runAgain 
 		if rack.name != "" && (rack.dirty || len(d.announcing(rack.expunged)) > 0) {
 			runAgain = true
 			all.Go(func() error {
-				return store.Try(func() error { return d.reconcileRack(ctx, id, rack, sledsByRack[id]) })
+				return store.CatchPanic(func() error { return d.reconcileRack(ctx, id, rack, sledsByRack[id]) })
 			})
 		}
 	}
@@ -208,8 +208,8 @@ func (d *sledDiscovery) reconcileRack(ctx context.Context, id string, rack *trac
 		return nil
 	}
 	d.f.ensureCompletion(rack.name, base) // resume the final step of the join, if a restart interrupted it
-	if base.Clone().Hosts(sleds) {
-		if err := d.f.updateRecord(ctx, rack.name, func(doc *machine.Record) bool { return doc.Hosts(sleds) }); err != nil {
+	if base.Clone().UpdateHives(sleds) {
+		if err := d.f.updateRecord(ctx, rack.name, func(doc *machine.Record) bool { return doc.UpdateHives(sleds) }); err != nil {
 			return err
 		}
 	}
@@ -236,20 +236,20 @@ func (f *function) dismiss(ctx context.Context, rack string, base *machine.Recor
 	if len(removed) == 0 {
 		return nil
 	}
-	replies := f.sendAll(ctx, base.Dismiss(removed))
+	replies := f.sendAll(ctx, base.ResetRequests(removed))
 	for _, a := range replies {
 		if a.Err == nil {
 			f.log.Info("a removed sled erased its rack state", "rack", rack, "sled", a.From)
 		}
 	}
-	return f.updateRecord(ctx, rack, func(doc *machine.Record) bool { return doc.Dismissed(base, replies) })
+	return f.updateRecord(ctx, rack, func(doc *machine.Record) bool { return doc.ApplyResets(base, replies) })
 }
 
 // updateRecord applies a change that does not originate from an operator's request, hence the empty
 // Origin. change reports whether it modified the record.
 func (f *function) updateRecord(ctx context.Context, rack string, change func(*machine.Record) bool) error {
 	_, err := f.racks.Update(ctx, rack, store.Origin{}, func(doc *machine.Record, revision uint64) (bool, error) {
-		return doc.Dated(revision, func() (bool, error) { return change(doc), nil })
+		return doc.Update(revision, func() (bool, error) { return change(doc), nil })
 	})
 	return err
 }

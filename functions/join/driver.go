@@ -109,7 +109,7 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		if revision != base.Revision { // the record changed during this round
 			age = 0
 		}
-		return doc.Dated(revision, func() (bool, error) { return machine.ApplyReplies(base.Doc, doc, replies, now, ids, age), nil })
+		return doc.Update(revision, func() (bool, error) { return machine.ApplyReplies(base.Doc, doc, replies, now, ids, age), nil })
 	})
 	switch {
 	case err != nil:
@@ -122,7 +122,7 @@ func (f *function) step(ctx context.Context, rack string, a spec.Attempt) spec.P
 		f.ensureCompletion(rack, r.Doc)
 		return spec.Progress{Changed: true, Did: string(base.Doc.State)}
 	}
-	return spec.Progress{Wait: r.Doc.AtMost(machine.Pace(r.Doc, replies, a.N, age), now)}
+	return spec.Progress{Wait: r.Doc.CapWait(machine.PollDelay(r.Doc, replies, a.N, age), now)}
 }
 
 // sendRound is like sendAll, but first loads the network configs, which requests from package

@@ -46,7 +46,7 @@ func (f *function) reset(ctx context.Context, r *spec.Request[wire.RackReset]) (
 		if !doc.Exists() || !r.Body.Force && doc.ID != checkedID {
 			return false, errNotFound(rack)
 		}
-		return doc.Dated(revision, func() (bool, error) {
+		return doc.Update(revision, func() (bool, error) {
 			changed := !doc.Resetting // once set, the driver sends the sleds no more requests
 			doc.Resetting = true
 			return changed, nil

@@ -69,7 +69,7 @@ func (f *function) beginJoin(ctx context.Context, r *spec.Request[wire.JoinReque
 		q := machine.Request{Base: base.Doc, Kind: kind, Join: req, Config: config.generation, Stored: config.revision != 0, IDs: ids}
 		result, err := f.racks.UpdateAlone(ctx, rack, r.Origin, func(doc *machine.Record, at store.Position) (v store.Decision, err error) {
 			oldSubnet := doc.RackSubnet
-			if v.Changed, err = doc.Dated(at.Revision, func() (bool, error) { return q.Begin(doc) }); err == nil && doc.RackSubnet != oldSubnet {
+			if v.Changed, err = doc.Update(at.Revision, func() (bool, error) { return q.Begin(doc) }); err == nil && doc.RackSubnet != oldSubnet {
 				v.With, err = f.claimSubnet(ctx, rack, doc.RackSubnet) // fails if another rack has the subnet
 			}
 			return v, err

@@ -46,7 +46,7 @@ func (f *function) setSource(doc *machine.Record, service string, s *wire.Source
 		return false
 	}
 	if s.Leases != nil && f.staleness(wire.SourceLeases, now).Why == nil {
-		doc.Leased(toMachineItems(f.backends.Group(service)), now)
+		doc.SaveLeases(toMachineItems(f.backends.Group(service)), now)
 	}
 	return true
 }

@@ -105,7 +105,7 @@ func (r *resolver) reconcileAll(ctx context.Context, now time.Time) {
 // isolate runs work for one service. If work panics, that service is skipped for a while and the
 // other services are unaffected.
 func (r *resolver) isolate(service string, work func()) {
-	if err := store.Try(func() error { work(); return nil }); err != nil {
+	if err := store.CatchPanic(func() error { work(); return nil }); err != nil {
 		r.states[service] = r.handlePanic(service, r.states[service], err)
 	}
 }
@@ -179,7 +179,7 @@ func (r *resolver) queryDNS(ctx context.Context, service string, q *machine.Quer
 // last returned the answer. It then sends the result to the resolver loop.
 func (r *resolver) write(ctx context.Context, service string, w *machine.Write) {
 	var result machine.Stored
-	panicErr := store.Try(func() error {
+	panicErr := store.CatchPanic(func() error {
 		result.Recorded = w.Record == nil || r.writeRecord(ctx, service, w) // Saved, or nothing to save.
 		result.Copy = r.writePublished(ctx, service, w)                     // The new revision, or 0.
 		result.Confirmed = w.Confirms && result.Recorded && r.writeConfirmation(ctx, service, w)
@@ -199,7 +199,7 @@ func (r *resolver) writeRecord(ctx context.Context, service string, w *machine.W
 		if !r.isLeader() { // A deposed resolver must not overwrite its successor's newer answer.
 			return false, errNotLeader
 		}
-		return doc.Answered(w.Of, *w.Record), nil // saves nothing if the source was redefined
+		return doc.SaveAnswer(w.Of, *w.Record), nil // saves nothing if the source was redefined
 	})
 	if err != nil && ctx.Err() == nil && !errors.Is(err, errNotLeader) {
 		r.Log.Warn("failed to save the answer in the service record", "service", service, "cause", err)

@@ -94,8 +94,7 @@ func newBucketCache[T any](bucket store.Log, decode func([]byte) (T, error)) *bu
 			return
 		}
 		stored := &machine.Stored[T]{Revision: r.Revision, Time: r.Time}
-		// Try turns a panic in decode into an error.
-		stored.Unreadable = store.Try(func() (err error) { stored.Value, err = decode(r.Value); return err }) != nil
+		stored.Unreadable = store.CatchPanic(func() (err error) { stored.Value, err = decode(r.Value); return err }) != nil
 		b.values.Store(r.Key, stored)
 	})
 	return b

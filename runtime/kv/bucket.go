@@ -175,7 +175,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 	state.clockOffset = server.Ahead(start, time.Now(), info.TimeStamp)
 	state.maxMsgSize, state.replicas = info.Config.MaxMsgSize, info.Config.Replicas
 	state.atomicPublish = info.Config.AllowAtomicPublish
-	if state.err = server.ServedBy(info.Config); state.err == nil { // an error if the server is too old
+	if state.err = server.CheckLeaderVersion(info.Config); state.err == nil { // an error if the server is too old
 		state.mismatches = describeDifferences(k.stream, differences(want, info.Config))
 	}
 	return state

@@ -104,7 +104,7 @@ func revisionOf(reply *server.GetReply, key string) (store.Revision, error) {
 			return store.Revision{}, fmt.Errorf("decode headers of revision %d: %w", m.Seq, err)
 		}
 		r.Header = h
-		r.Marker, r.Purge = wire.Marked(h) // whether it is a delete marker, and whether a purge
+		r.Marker, r.Purge = wire.MarkerOf(h) // whether it is a delete marker, and whether a purge
 	}
 	return r, nil
 }
@@ -230,7 +230,7 @@ func (k *Bucket) message(e store.Entry) *nats.Msg {
 	if k.spec.EventType != "" && (k.state.Load().replicas > 1 || k.account.eventsReplicated.Load()) {
 		setMsgID(h)
 	}
-	switch marker, _ := wire.Marked(h); {
+	switch marker, _ := wire.MarkerOf(h); {
 	case e.TTL > 0:
 		h[jetstream.MsgTTLHeader] = []string{server.TTL(e.TTL)}
 	case marker && k.spec.Leases: // lease keys are short-lived, so their delete markers must not accumulate
@@ -247,7 +247,7 @@ func (k *Bucket) message(e store.Entry) *nats.Msg {
 func setMsgID(h nats.Header) {
 	if id := h[wire.HeaderCEID]; id != nil {
 		h[jetstream.MsgIDHeader] = id
-	} else if marker, _ := wire.Marked(h); marker && h[jetstream.MsgIDHeader] == nil {
+	} else if marker, _ := wire.MarkerOf(h); marker && h[jetstream.MsgIDHeader] == nil {
 		h[jetstream.MsgIDHeader] = []string{nuid.Next()}
 	}
 }

@@ -155,7 +155,7 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 		return state
 	}
 	info := got.CachedInfo()
-	if state.err = server.ServedBy(info.Config); state.err == nil { // an error if the server is too old
+	if state.err = server.CheckLeaderVersion(info.Config); state.err == nil { // an error if the server is too old
 		state.mismatches = describeDifferences(s.spec.Name, streamDifferences(want, info.Config))
 	}
 	state.created, state.messages = info.Created, info.State.Msgs

@@ -13,17 +13,17 @@ import (
 	"muster/wire"
 )
 
-// Register returns a [Keeper] that registers the calling program with resolve, as the backend
-// called name. Until a registration has succeeded, the Keeper takes the name over from any current
+// Register returns a [Renewer] that registers the calling program with resolve, as the backend
+// called name. Until a registration has succeeded, the Renewer takes the name over from any current
 // holder. After that it registers again only if the name is free. The caller must validate the
 // backend and service names.
-func Register(nc *nats.Conn, name string, o Options) *Keeper {
+func Register(nc *nats.Conn, name string, o Options) *Renewer {
 	token := rand.Text() // proves ownership of the lease
 	// All takeover attempts share one request id, so that resolve applies the takeover only once.
 	// Otherwise a retry could evict a backend that has registered since the first attempt.
 	takeOverHeader := map[string]string{wire.HeaderRequestID: rand.Text()}
 	// false: no lease of an earlier process to continue
-	return startKeeper(o, false, func(ctx context.Context, r request) error {
+	return startRenewer(o, false, func(ctx context.Context, r request) error {
 		var header map[string]string
 		body := wire.Register{Address: r.Address, TTL: wire.LeaseTTL(o.ttl().String()), Lease: token, Claim: wire.ClaimIfFree}
 		role := "backend:" + r.Service
@@ -41,10 +41,10 @@ func Register(nc *nats.Conn, name string, o Options) *Keeper {
 }
 
 // Announce is like [Register] for an agent. The lease is identified by the hive and agent names instead
-// of a token. The Keeper therefore continues or ends a lease that was left by an earlier run of the hive.
-func Announce(nc *nats.Conn, hive, agent string, o Options) *Keeper {
+// of a token. The Renewer therefore continues or ends a lease that was left by an earlier run of the hive.
+func Announce(nc *nats.Conn, hive, agent string, o Options) *Renewer {
 	// true: an earlier process may have left a lease
-	return startKeeper(o, true, func(ctx context.Context, r request) error {
+	return startRenewer(o, true, func(ctx context.Context, r request) error {
 		if err := wire.CheckName("service.name", r.Service); err != nil {
 			return err
 		}

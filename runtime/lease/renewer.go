@@ -1,12 +1,12 @@
 // Package lease registers a backend with resolve, and renews the backend's lease. Start with
-// [Register] for a standalone program, or [Announce] for an agent. Both return a [Keeper].
+// [Register] for a standalone program, or [Announce] for an agent. Both return a [Renewer].
 //
 // The package guarantees the following:
-//   - A Keeper sends one request at a time, each for the state most recently passed to
-//     [Keeper.Set].
+//   - A Renewer sends one request at a time, each for the state most recently passed to
+//     [Renewer.Set].
 //   - The token that proves ownership of the lease is chosen before the first request. A lease whose
 //     grant was stored but whose reply was lost can therefore be renewed or ended like any other.
-//   - Only a Keeper from [Register] takes a backend name over from another holder, and only until
+//   - Only a Renewer from [Register] takes a backend name over from another holder, and only until
 //     it has registered successfully for the first time.
 //   - Failed requests are retried.
 //
@@ -28,31 +28,31 @@ import (
 // is still listed. A lease is renewed three times per TTL.
 const DefaultTTL = 15 * time.Second
 
-// requestTimeout limits one request. endTimeout limits the requests of [Keeper.End] together, and
+// requestTimeout limits one request. endTimeout limits the requests of [Renewer.Deregister] together, and
 // leaves time to resend one that was lost.
 const (
 	requestTimeout = 2 * time.Second
 	endTimeout     = requestTimeout + time.Second
 )
 
-// Options configure a [Keeper].
+// Options configure a [Renewer].
 type Options struct {
 	TTL time.Duration // 0 means [DefaultTTL]
 	Log *slog.Logger  // logs each status change once
 
 	// Told, if not nil, is called when the registration status changes. problem is the reason why
 	// the backend cannot be registered, or nil if the backend is registered or is being
-	// deregistered. Told runs on the Keeper's goroutine and must not wait for the Keeper.
+	// deregistered. Told runs on the Renewer's goroutine and must not wait for the Renewer.
 	Told func(problem error)
 
-	// Confirmed, if not nil, is called when the latest [Keeper.Set] has taken effect, and again
-	// after each recovery from a problem. Like Told, it must not wait for the Keeper.
+	// Confirmed, if not nil, is called when the latest [Renewer.Set] has taken effect, and again
+	// after each recovery from a problem. Like Told, it must not wait for the Renewer.
 	Confirmed func(registered bool)
 }
 
-// Keeper acquires and renews one lease in the background. It sends no requests before the first
-// [Keeper.Set], and runs until [Keeper.End] or [Keeper.Leave].
-type Keeper struct {
+// Renewer acquires and renews one lease in the background. It sends no requests before the first
+// [Renewer.Set], and runs until [Renewer.Deregister] or [Renewer.Leave].
+type Renewer struct {
 	Options
 	send     func(context.Context, request) error
 	stop     context.CancelFunc
@@ -65,7 +65,7 @@ type Keeper struct {
 	desired desiredState
 }
 
-// desiredState is the state that the Keeper's owner last requested.
+// desiredState is the state that the Renewer's owner last requested.
 type desiredState struct {
 	Backend
 	serving bool   // the backend should be registered
@@ -73,12 +73,12 @@ type desiredState struct {
 	serial  uint64 // number of calls to Set
 }
 
-// startKeeper starts a Keeper that sends its requests through send. If inherits is true, the Keeper
+// startRenewer starts a Renewer that sends its requests through send. If inherits is true, the Renewer
 // assumes that a previous process may have left a lease, and it never takes the backend name over
 // from another holder.
-func startKeeper(o Options, inherits bool, send func(context.Context, request) error) *Keeper {
+func startRenewer(o Options, inherits bool, send func(context.Context, request) error) *Renewer {
 	ctx, stop := context.WithCancel(context.Background())
-	k := &Keeper{Options: o, send: send, stop: stop, wake: make(chan struct{}, 1), ended: make(chan struct{}), rejected: make(chan error, 1)}
+	k := &Renewer{Options: o, send: send, stop: stop, wake: make(chan struct{}, 1), ended: make(chan struct{}), rejected: make(chan error, 1)}
 	go k.run(ctx, inherits)
 	return k
 }
@@ -87,42 +87,42 @@ func (o Options) ttl() time.Duration { return cmp.Or(o.TTL, DefaultTTL) }
 
 // Set declares the backend and whether it should be registered. It does not block and may be called
 // at any rate.
-func (k *Keeper) Set(b Backend, serving bool) {
+func (k *Renewer) Set(b Backend, serving bool) {
 	k.update(func(d *desiredState) { d.Backend, d.serving, d.serial = b, serving && !d.ending, d.serial+1 })
 }
 
 // Rejected returns a channel that receives the error if a registration fails in a way that only an
-// operator can fix ([Refused]). That applies only to a Keeper from [Register], and only until it
-// has registered successfully for the first time. The Keeper continues to retry regardless.
-func (k *Keeper) Rejected() <-chan error { return k.rejected }
+// operator can fix ([Refused]). That applies only to a Renewer from [Register], and only until it
+// has registered successfully for the first time. The Renewer continues to retry regardless.
+func (k *Renewer) Rejected() <-chan error { return k.rejected }
 
-// End deregisters the backend and waits for the Keeper to stop. It abandons the deregistration
+// Deregister ends the lease and waits for the Renewer to stop. It abandons the deregistration
 // after endTimeout, but also waits for a running Told or Confirmed callback. An error means that
 // the lease may remain until it expires.
-func (k *Keeper) End() error {
+func (k *Renewer) Deregister() error {
 	k.update(func(d *desiredState) { d.serving, d.ending = false, true })
 	defer time.AfterFunc(endTimeout, k.stop).Stop()
 	<-k.ended
 	return k.endErr
 }
 
-// Leave cancels any request in flight and waits for the Keeper to stop. It does not end the lease,
+// Leave cancels any request in flight and waits for the Renewer to stop. It does not end the lease,
 // so that the next process can continue to renew it.
-func (k *Keeper) Leave() {
+func (k *Renewer) Leave() {
 	k.stop()
 	<-k.ended
 }
 
 // update applies f to the desired state and wakes run.
-func (k *Keeper) update(f func(*desiredState)) {
+func (k *Renewer) update(f func(*desiredState)) {
 	k.mu.Lock()
 	f(&k.desired)
 	k.mu.Unlock()
 	syncx.Signal(k.wake)
 }
 
-// run is the Keeper's reconcile loop. It sends the requests that the state machine selects.
-func (k *Keeper) run(ctx context.Context, inherits bool) {
+// run is the Renewer's reconcile loop. It sends the requests that the state machine selects.
+func (k *Renewer) run(ctx context.Context, inherits bool) {
 	defer close(k.ended)
 	defer k.stop()
 	s, status := state{renewInterval: k.ttl() / 3, mayTakeOver: !inherits}, ""
@@ -175,7 +175,7 @@ func (k *Keeper) run(ctx context.Context, inherits bool) {
 // reportStatus logs the registration status and calls Told, unless the status equals last. The
 // caller passes the result as last in the next call. The status is "" if no registration is
 // desired.
-func (k *Keeper) reportStatus(s state, last string) (status string) {
+func (k *Renewer) reportStatus(s state, last string) (status string) {
 	var problem error
 	switch {
 	case s.desired == Backend{}:

@@ -32,7 +32,7 @@ type request struct {
 	Backend
 }
 
-// state is the state machine of a [Keeper]. Only one Keeper per service can hold a lease under a
+// state is the state machine of a [Renewer]. Only one Renewer per service can hold a lease under a
 // backend's name. The methods are pure: they return a new state or a decision and perform no I/O.
 type state struct {
 	renewInterval time.Duration // time between renewals
@@ -41,7 +41,7 @@ type state struct {
 	mayTakeOver bool
 
 	desired  Backend   // the backend to register; zero means none
-	stored   Backend   // the backend for which resolve may hold this Keeper's lease; zero if it certainly holds none
+	stored   Backend   // the backend for which resolve may hold this Renewer's lease; zero if it certainly holds none
 	held     bool      // the lease for stored was granted, and no later result has put that in question
 	due      time.Time // earliest time for the next request
 	failures int       // consecutive transient failures, for the backoff

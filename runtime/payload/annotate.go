@@ -12,13 +12,13 @@ import (
 	"muster/wire"
 )
 
-// Pointed annotates a handler's InvalidRequest error about one field of the request body, so that
+// WithPosition annotates a handler's InvalidRequest error about one field of the request body, so that
 // the message points to the mistake. It appends the line and column of the field's value if body
 // has several lines. It also appends a hint if a string value has a problem that is hard to see:
 // surrounding whitespace, or a non-ASCII character that may look like an ASCII one. The added text
 // never includes the value, which might be a secret. Any other error, and one whose field is not in
 // body, is returned unchanged.
-func Pointed(e *wire.Error, body []byte) *wire.Error {
+func WithPosition(e *wire.Error, body []byte) *wire.Error {
 	field, _ := e.Details["field"].(string)
 	if e.Code != wire.InvalidRequest || field == "" {
 		return e

@@ -21,12 +21,12 @@ func TestPointed_AddsThePositionAndAHint(t *testing.T) {
 		"":               "no",
 	} {
 		given := wire.Invalid(field, "no")
-		if e := Pointed(given, []byte(body)); e.Message != want || given.Message != "no" || e.Code != wire.InvalidRequest {
+		if e := WithPosition(given, []byte(body)); e.Message != want || given.Message != "no" || e.Code != wire.InvalidRequest {
 			t.Errorf("%s: %q, want %q", field, e.Message, want)
 		}
 	}
 	for body, want := range map[string]string{`{"state":"ｕｐ"}`: "no; the value contains a non-ASCII character", `{"state":"banana"}`: "no", "": "no", "[": "no"} {
-		if e := Pointed(wire.Invalid("state", "no"), []byte(body)); e.Message != want {
+		if e := WithPosition(wire.Invalid("state", "no"), []byte(body)); e.Message != want {
 			t.Errorf("%s: %q, want %q", body, e.Message, want)
 		}
 	}

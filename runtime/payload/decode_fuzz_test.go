@@ -35,7 +35,7 @@ func FuzzDecode(f *testing.F) {
 		default:
 			checkSendable(t, err)
 		}
-		checkSendable(t, Pointed(wire.Invalid("agents.a.state", "no"), body))
+		checkSendable(t, WithPosition(wire.Invalid("agents.a.state", "no"), body))
 		for _, into := range []any{new(wire.Set), new(wire.Apply), new(wire.Page), new(struct{})} {
 			if err := Decode(body, into); err != nil {
 				checkSendable(t, err)

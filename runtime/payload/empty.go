@@ -73,17 +73,17 @@ func seekEmptyString(d *jsontext.Decoder, t reflect.Type) bool {
 	return false
 }
 
-// NoBlanks adjusts s, the JSON schema of request type t, to match [Decode]. It sets minLength to 1
+// AdjustSchema adjusts s, the JSON schema of request type t, to match [Decode]. It sets minLength to 1
 // on optional strings that must not be empty, and allows numbers in string lists that have the
 // struct tag numbersTag, for which Decode converts numbers to text.
-func NoBlanks(s *jsonschema.Schema, t reflect.Type) {
+func AdjustSchema(s *jsonschema.Schema, t reflect.Type) {
 	t = deref(t)
 	switch {
 	case s == nil:
 	case t.Kind() == reflect.Slice:
-		NoBlanks(s.Items, t.Elem())
+		AdjustSchema(s.Items, t.Elem())
 	case t.Kind() == reflect.Map:
-		NoBlanks(s.AdditionalProperties, t.Elem())
+		AdjustSchema(s.AdditionalProperties, t.Elem())
 	case s.Properties != nil:
 		for p := s.Properties.Oldest(); p != nil; p = p.Next() {
 			f, ok := fieldByJSONName(t, p.Key)
@@ -94,7 +94,7 @@ func NoBlanks(s *jsonschema.Schema, t reflect.Type) {
 			case p.Value.Type == "string" && isOptional(f):
 				p.Value.MinLength = new(uint64(1))
 			default:
-				NoBlanks(p.Value, f.Type)
+				AdjustSchema(p.Value, f.Type)
 			}
 		}
 	}

@@ -61,15 +61,15 @@ func UTF8(text []byte) ([]byte, error) {
 // empty or begin with whitespace.
 func notObjectMessage(text []byte) string {
 	const message = "the body must be a JSON object"
-	if hint := WhatIs(text); hint != "" {
+	if hint := GuessFormat(text); hint != "" {
 		return message + "; " + hint
 	}
 	return message
 }
 
-// WhatIs guesses the format of a non-empty text that does not begin like a JSON object. It returns
+// GuessFormat guesses the format of a non-empty text that does not begin like a JSON object. It returns
 // a hint for an error message, such as "this looks like YAML", or "" if it has no guess.
-func WhatIs(text []byte) string {
+func GuessFormat(text []byte) string {
 	if name := textfile.Encoding(text); name != "" {
 		return "this is in " + name
 	}

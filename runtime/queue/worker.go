@@ -96,7 +96,7 @@ func (w *Worker) dispatch(ctx context.Context, m *Message) {
 	}
 	key := wire.SubjectKey(w.work.Bucket.Name, m.Subject)
 	incoming := delivery{m, w.link.Pulse.Awake(time.Now())}
-	if deleted, _ := wire.Marked(m.Header); deleted {
+	if deleted, _ := wire.MarkerOf(m.Header); deleted {
 		m.Ack()
 		return
 	}
@@ -199,7 +199,7 @@ func (w *Worker) process(ctx context.Context, it *item) {
 // step calls the worker's Step function and recovers from a panic. The record that caused the panic
 // is persistent, so without recovery it would crash every replica in turn.
 func (w *Worker) step(ctx context.Context, key string, a spec.Attempt) (p spec.Progress, panicked bool) {
-	if err := store.Try(func() error { p = w.work.Step(ctx, key, a); return nil }); err != nil {
+	if err := store.CatchPanic(func() error { p = w.work.Step(ctx, key, a); return nil }); err != nil {
 		w.panics.Add(1)
 		w.link.Log.Error("worker step panicked; it will be retried", "consumer", w.work.Durable, "key", key, "revision", a.Revision, "cause", err)
 		return spec.Progress{Wait: panicRetryDelay}, true

@@ -39,9 +39,9 @@ type Ack struct {
 	Duplicate bool                `json:"duplicate"`
 }
 
-// Published decodes the acknowledgement of a publish to a stream. isNew is false if the stream
+// DecodeAck decodes the acknowledgement of a publish to a stream. isNew is false if the stream
 // discarded the message as a duplicate.
-func Published(reply *nats.Msg) (isNew bool, err error) {
+func DecodeAck(reply *nats.Msg) (isNew bool, err error) {
 	var ack Ack
 	if err := json.Unmarshal(reply.Data, &ack); err != nil {
 		return false, err

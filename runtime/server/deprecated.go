@@ -1,6 +1,11 @@
 package server
 
-import "muster/wire"
+import (
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/wire"
+)
 
 // This file keeps the names that programs written against a release use.
 
@@ -21,3 +26,9 @@ type Got = GetReply
 
 // Deprecated: Use [GetRequest].
 type Get = GetRequest
+
+// Deprecated: Use [DecodeAck].
+func Published(reply *nats.Msg) (isNew bool, err error) { return DecodeAck(reply) }
+
+// Deprecated: Use [CheckLeaderVersion].
+func ServedBy(c jetstream.StreamConfig) *wire.Error { return CheckLeaderVersion(c) }

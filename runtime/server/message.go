@@ -24,6 +24,6 @@ func Revision(bucket string, m *nats.Msg, d *nats.MsgMetadata) wire.Revision {
 		Key: wire.SubjectKey(bucket, m.Subject), Revision: d.Sequence.Stream,
 		Value: m.Data, Header: m.Header, Time: d.Timestamp,
 	}
-	r.Marker, r.Purge = wire.Marked(m.Header) // whether m deletes the key, and whether it also erases the key's history
+	r.Marker, r.Purge = wire.MarkerOf(m.Header) // whether m deletes the key, and whether it also erases the key's history
 	return r
 }

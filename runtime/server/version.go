@@ -25,7 +25,9 @@ func TooOld(version string) *wire.Error {
 		With("reason", wire.ServerTooOld).With("server_version", version).With("needed_version", Needed)
 }
 
-// ServedBy returns an error if the stream's current leader is too old, and nil otherwise. c must
+// CheckLeaderVersion returns an error if the stream's current leader is too old, and nil otherwise. c must
 // come from a stream info reply, whose metadata has the leader's version. In a cluster with mixed
 // versions, the result can change when the leader changes.
-func ServedBy(c jetstream.StreamConfig) *wire.Error { return TooOld(c.Metadata[health.VersionKey]) }
+func CheckLeaderVersion(c jetstream.StreamConfig) *wire.Error {
+	return TooOld(c.Metadata[health.VersionKey])
+}

@@ -30,3 +30,6 @@ func BorderOf(inside, outside []Permissions) AccountBoundary {
 
 // Deprecated: Use [SenderOf].
 func ByOf(header map[string][]string) string { return SenderOf(header) }
+
+// Deprecated: Use [RequiredPermissionsOf].
+func NeededOf(fns []Function, inbox string) Permissions { return RequiredPermissionsOf(fns, inbox) }

@@ -44,11 +44,11 @@ func PermissionsOf(fns []Function, inbox string) Permissions {
 	return p.permissions()
 }
 
-// NeededOf returns the subset of [PermissionsOf] that a process must have to become ready. These
+// RequiredPermissionsOf returns the subset of [PermissionsOf] that a process must have to become ready. These
 // are the permissions that Muster's earliest releases (format version 1) granted, so that NATS
 // users created by those releases keep working. It omits the functions, ops, buckets, keys and
 // requests whose Added flag shows that a later release introduced them.
-func NeededOf(fns []Function, inbox string) Permissions {
+func RequiredPermissionsOf(fns []Function, inbox string) Permissions {
 	var original []Function
 	for _, fn := range fns {
 		fn.Ops = slices.DeleteFunc(slices.Clone(fn.Ops), func(o Op) bool { return o.Added })

@@ -76,7 +76,7 @@ func schemaOf(t reflect.Type, id string, isReply bool) *jsonschema.Schema {
 	s := r.ReflectFromType(t)
 	s.ID = jsonschema.ID(id)
 	if !isReply {
-		payload.NoBlanks(s, t) // forbids empty optional strings
+		payload.AdjustSchema(s, t) // forbids empty optional strings
 	}
 	return s
 }

@@ -10,3 +10,6 @@ const MemoTTL = IdempotencyTTL
 
 // Deprecated: Use [ErrUnacknowledged].
 var ErrUnsure = ErrUnacknowledged
+
+// Deprecated: Use [CatchPanic].
+func Try(f func() error) (err error) { return CatchPanic(f) }

@@ -14,10 +14,10 @@ type Panic struct {
 
 func (p *Panic) Error() string { return fmt.Sprintf("panic: %v\n%s", p.value, p.stack) }
 
-// Try calls f and converts a panic into a [*Panic] error. Use it around code that processes stored
+// CatchPanic calls f and converts a panic into a [*Panic] error. Use it around code that processes stored
 // or received data. Every replica sees the same data, so one bad value would otherwise crash all
 // replicas in turn.
-func Try(f func() error) (err error) {
+func CatchPanic(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = &Panic{p, debug.Stack()}

@@ -110,7 +110,7 @@ func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, 
 			}
 			byRequest[k] = w
 		}
-		w.panicErr = Try(func() error { w.apply(doc, base); return nil })
+		w.panicErr = CatchPanic(func() error { w.apply(doc, base); return nil })
 		if w.panicErr != nil {
 			return s.applyChanges(base, group) // doc may be half modified, so start over without this change
 		}

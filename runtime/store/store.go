@@ -162,7 +162,7 @@ func New[D any](log Log, codec Codec[D], cfg Config) *Store[D] {
 	eventsConsumer, _ := log.(Followed)
 	decode := codec.Decode
 	codec.Decode = func(value []byte) (doc D, err error) {
-		err = Try(func() (err error) { doc, err = decode(value); return err })
+		err = CatchPanic(func() (err error) { doc, err = decode(value); return err })
 		return doc, err
 	}
 	return &Store[D]{

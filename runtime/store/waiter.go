@@ -106,10 +106,10 @@ func (w *waiter[D]) finish(r Result[D], err error) {
 	}
 }
 
-// deliver calls callback with an outcome. If callback panics, Try recovers, and callback is called
+// deliver calls callback with an outcome. If callback panics, CatchPanic recovers, and callback is called
 // again with the panic as the error.
 func deliver[D any](callback func(Result[D], error), r Result[D], err error) {
-	if panicErr := Try(func() error { callback(r, err); return nil }); panicErr != nil {
+	if panicErr := CatchPanic(func() error { callback(r, err); return nil }); panicErr != nil {
 		callback(Result[D]{}, panicErr)
 	}
 }

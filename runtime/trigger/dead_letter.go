@@ -111,7 +111,7 @@ func (d *Delivery) publishDeadLetter() {
 	d.triggers.link.Requests.Send(letter, func(reply *nats.Msg, err error) {
 		isNew := false
 		if err == nil {
-			isNew, err = server.Published(reply) // isNew is false if the server discarded a duplicate
+			isNew, err = server.DecodeAck(reply) // isNew is false if the server discarded a duplicate
 		}
 		if err != nil {
 			d.triggers.keepForRetry(d, err)

@@ -198,7 +198,7 @@ func decodeStructured(text []byte) (event.Event, error) {
 // not recognized.
 func formatHint(text []byte) string {
 	if len(text) > 0 {
-		if hint := payload.WhatIs(text); hint != "" {
+		if hint := payload.GuessFormat(text); hint != "" {
 			return "; " + hint
 		}
 	}

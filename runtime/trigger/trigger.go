@@ -200,7 +200,7 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 		return
 	}
 	var in *spec.Inbound
-	err := store.Try(func() (err error) { in, err = decodeRequest(subject, m.Header, m.Data); return err })
+	err := store.CatchPanic(func() (err error) { in, err = decodeRequest(subject, m.Header, m.Data); return err })
 	if err != nil {
 		d.deadLetter(wire.AsError(err))
 		return

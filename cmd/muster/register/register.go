@@ -104,7 +104,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 // pass. The returned function stops the checks, deregisters the backend and returns the drain time:
 // how long the program should keep serving before it gets SIGTERM, or 0 if no check ever passed.
 // That function may be called repeatedly.
-func (c Command) startChecking(renewer *lease.Keeper, log *slog.Logger) (deregister func() time.Duration) {
+func (c Command) startChecking(renewer *lease.Renewer, log *slog.Logger) (deregister func() time.Duration) {
 	ctx, stop := context.WithCancel(context.Background())
 	var drain time.Duration
 	var checking sync.WaitGroup
@@ -118,7 +118,7 @@ func (c Command) startChecking(renewer *lease.Keeper, log *slog.Logger) (deregis
 	})
 	return sync.OnceValue(func() time.Duration {
 		stop()
-		if err := renewer.End(); err != nil {
+		if err := renewer.Deregister(); err != nil {
 			log.Warn("cannot deregister the backend; its lease will expire", "cause", err)
 		}
 		checking.Wait()

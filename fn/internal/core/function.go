@@ -132,7 +132,7 @@ func AddEffect[In any](f *Function, name string, handler func(ctx context.Contex
 		if err != nil {
 			return err
 		}
-		return store.Try(func() error { return handler(ctx, id, key, in) })
+		return store.CatchPanic(func() error { return handler(ctx, id, key, in) })
 	}}
 }
 

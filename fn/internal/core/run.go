@@ -75,7 +75,7 @@ func checkBody[In any](body []byte) error {
 // Run runs the handler of an op of f, on a body that [Op.Check] accepts. The error is a [*wire.Error].
 func (o *Op) Run(f *Function, in Input, stored Record, body []byte) (out Outcome, err error) {
 	c := &Call{Input: in, Exists: stored.Value != nil, function: f}
-	if err := store.Try(func() (err error) { out, err = o.run(c, stored, body); return err }); err != nil {
+	if err := store.CatchPanic(func() (err error) { out, err = o.run(c, stored, body); return err }); err != nil {
 		return Outcome{}, handlerError(err, "the handler of "+o.Name)
 	}
 	switch {
@@ -138,7 +138,7 @@ func runHandler[R, In, Out any](c *Call, stored Record, body []byte, handler fun
 // Run runs a reaction of f, and returns its messages. The error is a [*wire.Error].
 func (r *Reaction) Run(f *Function, in Input, t custom.Transition) ([]Message, error) {
 	c := &Call{Input: in, Exists: len(t.After) > 0, function: f, isReaction: true}
-	err := store.Try(func() error { return r.run(c, t) })
+	err := store.CatchPanic(func() error { return r.run(c, t) })
 	if err = cmp.Or(err, c.err); err != nil {
 		return nil, handlerError(err, "the reaction")
 	}

@@ -131,7 +131,7 @@ func (h *host) publish(ctx context.Context, m core.Message) error {
 	link, msg, began := h.bus.Account().Link(), h.natsMessage(m), time.Now()
 	reply, err := link.Requests.Request(ctx, msg)
 	if err == nil {
-		_, err = server.Published(reply)
+		_, err = server.DecodeAck(reply)
 	}
 	switch {
 	case err == nil:

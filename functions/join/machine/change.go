@@ -137,14 +137,14 @@ func (r *Record) planChange(unchangedFor time.Duration) []SledRequest {
 	requests := r.planState(unchangedFor)
 	switch rejoining := r.rejoiningPeers(); {
 	case len(rejoining) > 0:
-		return r.Dismiss(rejoining)
+		return r.ResetRequests(rejoining)
 	// The coordinator has accepted the epoch, but does not report whose old shares it is waiting
 	// for. Probe the other holders of old shares to find the unreachable ones.
 	case r.State == Reconfiguring && r.Told && r.shouldProbeMembers(unchangedFor):
 		return append(requests, Each(subtract(r.Holders(), []wire.Baseboard{*r.Coordinator}), wire.SledIdentity, nil)...)
 	// The new members have committed, so removed sleds may erase their shares.
 	case r.State == StartingAgents:
-		return append(requests, r.Dismiss(r.Expunged)...)
+		return append(requests, r.ResetRequests(r.Expunged)...)
 	case r.trial() != nil: // add the trial's deadline and the generation to roll back to
 		for i, a := range requests {
 			requests[i].Body = OnTrial{a.Body.(wire.SledNetworkConfig), wire.RackNetwork{Generation: r.Accepted}, *r.trial()}

@@ -58,3 +58,27 @@ func Untriable(answers []SledReply) error { return CheckTrialSupport(answers) }
 func NotTaken(doc *Record, generation uint64, err error) bool {
 	return NeverAccepted(doc, generation, err)
 }
+
+// Deprecated: Use [Record.UpdateHives].
+func (r *Record) Hosts(sleds []wire.Identity) (changed bool) { return r.UpdateHives(sleds) }
+
+// Deprecated: Use [Record.ResetRequests].
+func (r *Record) Dismiss(sleds []wire.Baseboard) []SledRequest { return r.ResetRequests(sleds) }
+
+// Deprecated: Use [Record.ApplyResets].
+func (r *Record) Dismissed(base *Record, replies []SledReply) (changed bool) {
+	return r.ApplyResets(base, replies)
+}
+
+// Deprecated: Use [Record.CapWait].
+func (r *Record) AtMost(wait time.Duration, now time.Time) time.Duration { return r.CapWait(wait, now) }
+
+// Deprecated: Use [Record.Update].
+func (r *Record) Dated(revision uint64, change func() (bool, error)) (changed bool, err error) {
+	return r.Update(revision, change)
+}
+
+// Deprecated: Use [PollDelay].
+func Pace(r *Record, replies []SledReply, attempt int, age time.Duration) time.Duration {
+	return PollDelay(r, replies, attempt, age)
+}

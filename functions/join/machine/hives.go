@@ -17,10 +17,10 @@ type Hive struct {
 	Gone     bool           `json:"gone,omitzero"`     // the sled left the rack or no longer runs this hive
 }
 
-// Hosts updates r.Hives from the hive name in each sled's announced identity. It considers only
+// UpdateHives updates r.Hives from the hive name in each sled's announced identity. It considers only
 // sleds that are members of the rack and have executed its start request (Started). It does nothing
 // while the rack is being reset.
-func (r *Record) Hosts(sleds []wire.Identity) (changed bool) {
+func (r *Record) UpdateHives(sleds []wire.Identity) (changed bool) {
 	before := slices.Clone(r.Hives)
 	for _, s := range sleds {
 		if r.Resetting || !s.Started || r.inOtherRack(&s) || !slices.Contains(r.Members(), s.Baseboard) {

@@ -256,13 +256,13 @@ func (r *Record) rejoiningPeers() []wire.Baseboard {
 	return intersect(r.Peers, union(r.Expunged, r.Left))
 }
 
-// Dismiss returns the requests that order removed sleds to erase their state of this rack.
-func (r *Record) Dismiss(sleds []wire.Baseboard) []SledRequest {
+// ResetRequests returns the requests that order removed sleds to erase their state of this rack.
+func (r *Record) ResetRequests(sleds []wire.Baseboard) []SledRequest {
 	return Each(sleds, wire.SledReset, wire.SledForget{RackID: r.RackID, Epoch: *r.LastCommitted})
 }
 
 // Stray reports whether a sled that announces itself as part of this rack is not a member and
-// should be sent a Dismiss request. A sled that a membership change is removing is not stray until
+// should be sent a reset request. A sled that a membership change is removing is not stray until
 // the new epoch is committed. Stray is false while the rack is Unchangeable: absent, still joining,
 // failed or being reset.
 func (r *Record) Stray(b wire.Baseboard) bool {
@@ -277,9 +277,9 @@ func (a SledReply) confirmsErased() bool {
 	return a.Op == wire.SledReset && (a.Err == nil || a.Err.Code == wire.WrongRack)
 }
 
-// Dismissed applies the replies to base.Dismiss: sleds that erased their state move from r.Expunged
+// ApplyResets applies the replies to base.ResetRequests: sleds that erased their state move from r.Expunged
 // to r.Left. The replies are ignored if another change or a reset has begun since base.
-func (r *Record) Dismissed(base *Record, replies []SledReply) (changed bool) {
+func (r *Record) ApplyResets(base *Record, replies []SledReply) (changed bool) {
 	if r.RackID != base.RackID || r.Turn != base.Turn || r.Resetting {
 		return false
 	}
@@ -292,12 +292,12 @@ func (r *Record) Dismissed(base *Record, replies []SledReply) (changed bool) {
 	return changed
 }
 
-// applyDismissReplies applies the replies to Dismiss requests, and returns the other replies in
+// applyResetReplies applies the replies to reset requests, and returns the other replies in
 // rest. mayChoose is false if any peer still had to erase its state before these replies, in which
 // case it is too early to choose the coordinator.
-func (r *Record) applyDismissReplies(replies []SledReply) (rest []SledReply, problems []sledProblem, mayChoose bool) {
+func (r *Record) applyResetReplies(replies []SledReply) (rest []SledReply, problems []sledProblem, mayChoose bool) {
 	mayChoose = len(r.rejoiningPeers()) == 0
-	r.Dismissed(r, replies)
+	r.ApplyResets(r, replies)
 	for _, a := range replies {
 		switch {
 		case a.Op != wire.SledReset:

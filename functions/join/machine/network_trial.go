@@ -64,10 +64,10 @@ func (r *Record) At(now time.Time) *Record {
 	return r
 }
 
-// AtMost shortens wait, the delay until the rack's next reconcile step, so that it ends no later
+// CapWait shortens wait, the delay until the rack's next reconcile step, so that it ends no later
 // than the deadline of the trial, if there is one. It never shortens wait to less than pollInitial,
 // the shortest poll interval.
-func (r *Record) AtMost(wait time.Duration, now time.Time) time.Duration {
+func (r *Record) CapWait(wait time.Duration, now time.Time) time.Duration {
 	if t := r.trial(); t != nil {
 		return min(wait, max(t.Before.Sub(now), pollInitial))
 	}

@@ -78,12 +78,12 @@ func (n Rival) commitStarted() bool {
 // peersRevision returns the revision at which the rack last added a peer.
 func (n Rival) peersRevision() uint64 { return cmp.Or(n.Since, n.Revision) }
 
-// Dated runs change on r, which is stored at the given revision, and returns the results of change.
-// Every update must go through Dated. r.Since is the revision at which the rack last added a peer.
-// The write that adds a peer cannot know its own revision, so it stores zero. Dated replaces the
+// Update runs change on r, which is stored at the given revision, and returns the results of change.
+// Every update must go through Update. r.Since is the revision at which the rack last added a peer.
+// The write that adds a peer cannot know its own revision, so it stores zero. Update replaces the
 // zero with revision in the next write. Otherwise every later write would look like the addition of
 // a peer, and the rack would lose its precedence.
-func (r *Record) Dated(revision uint64, change func() (bool, error)) (changed bool, err error) {
+func (r *Record) Update(revision uint64, change func() (bool, error)) (changed bool, err error) {
 	alreadyDated := r.Since != 0 || !r.Exists()
 	if !alreadyDated {
 		r.Since = revision

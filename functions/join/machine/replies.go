@@ -29,7 +29,7 @@ func ApplyReplies(base, r *Record, replies []SledReply, now time.Time, ids []str
 	}
 	// A peer that was removed from this rack earlier must erase its old state before a coordinator
 	// is chosen.
-	replies, problems, mayChoose := r.applyDismissReplies(replies)
+	replies, problems, mayChoose := r.applyResetReplies(replies)
 	for _, a := range replies {
 		// Record each error as a problem, except for two kinds of failed identity request that get
 		// their problem below: from prepareProblems in state Preparing, and from chooseCoordinator

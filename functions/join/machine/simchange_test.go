@@ -102,10 +102,10 @@ func (sim *simulation) announce(s *modelSled) {
 	if s.silent || !base.Stray(s.board) || base.Behind(sim.identities()) != nil {
 		return
 	}
-	r := &round{base: base, requests: base.Dismiss([]wire.Baseboard{s.board}), replies: map[int]SledReply{}}
+	r := &round{base: base, requests: base.ResetRequests([]wire.Baseboard{s.board}), replies: map[int]SledReply{}}
 	sim.inFlight = append(sim.inFlight, &message{to: s.board, round: r, body: r.requests[0].Body})
 	answer := s.answer(sim, wire.SledReset, r.requests[0].Body)
-	_, _ = sim.update(func(doc *Record) (bool, error) { return doc.Dismissed(base, []SledReply{answer}), nil })
+	_, _ = sim.update(func(doc *Record) (bool, error) { return doc.ApplyResets(base, []SledReply{answer}), nil })
 }
 
 // doChange runs the story commands that concern changes to a joined rack; see TestStories.

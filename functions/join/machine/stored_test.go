@@ -84,7 +84,7 @@ func tryRecord(value []byte, replies func(SledRequest) SledReply) *Record {
 		ApplyReplies(r, next, got, time.Unix(1, 0), ids, age)
 		encodeRecord(next)
 		Describe("r1", next)
-		Pace(next, got, 0, age)
+		PollDelay(next, got, 0, age)
 	}
 	for _, j := range []*wire.JoinRequest{joinOf(1, "a", "b", "c"), joinOf(1, "b", "c", "d")} {
 		for _, kind := range []string{ByJoin, ByInitialize} {

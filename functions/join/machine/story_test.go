@@ -36,7 +36,7 @@ var updateStories = flag.Bool("update-stories", false, "rewrite testdata/*.txt w
 //	restart a                restart a sled, which drops the acks it collected as coordinator
 //	wipe a, foreign a        erase a sled's state; assign a sled to another rack
 //	break a start 3          make the sled's next three start requests fail
-//	pass 5s                  advance the clock; step advances it by 1 s, and run by Pace
+//	pass 5s                  advance the clock; step advances it by 1 s, and run by PollDelay
 //	show                     print each sled's state, epoch and network generation
 //	writes                   print the number of record writes since the last writes command
 //	members a,b,d            set the members of a joined rack
@@ -339,7 +339,7 @@ func (s *story) run() string {
 			for _, a := range r.replies {
 				replies = append(replies, a)
 			}
-			s.now = s.now.Add(Pace(s.rec, replies, same, s.age()))
+			s.now = s.now.Add(PollDelay(s.rec, replies, same, s.age()))
 			same++
 		}
 		if n := len(states); n == 0 || states[n-1] != string(s.rec.State) {

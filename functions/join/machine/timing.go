@@ -60,9 +60,9 @@ func (r *Record) RoundTimeout(requests []SledRequest, age time.Duration) time.Du
 	return 0
 }
 
-// Pace returns how long to wait after a round whose replies did not change the record. attempt
+// PollDelay returns how long to wait after a round whose replies did not change the record. attempt
 // counts the earlier such rounds.
-func Pace(r *Record, replies []SledReply, attempt int, age time.Duration) time.Duration {
+func PollDelay(r *Record, replies []SledReply, attempt int, age time.Duration) time.Duration {
 	switch {
 	case r.State != Reconfiguring && r.State != Preparing:
 		return Retry(attempt)

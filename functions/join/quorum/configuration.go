@@ -36,7 +36,7 @@ type Configuration struct {
 	EncryptedRackSecrets *EncryptedRackSecrets `json:"encrypted_rack_secrets" jsonschema:"nullable"`
 }
 
-// Validate checks c and reports all rule violations in one error; [Broken] lists them. Each
+// Validate checks c and reports all rule violations in one error; [Violations] lists them. Each
 // violation names its field by JSON path, such as "members[3][0].serial_number".
 func (c Configuration) Validate() error {
 	var violations ruleErrors

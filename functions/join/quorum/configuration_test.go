@@ -110,7 +110,7 @@ func TestValidateNamesTheRule(t *testing.T) {
 	} {
 		config := goldenConfig(t)
 		c.change(&config)
-		broken := quorum.Broken(config.Validate())
+		broken := quorum.Violations(config.Validate())
 		if len(broken) != 1 || broken[0].Rule != c.rule || broken[0].Field != c.field {
 			t.Errorf("%s: want rule %s at %s, got %v", name, c.rule, c.field, broken)
 		}
@@ -119,7 +119,7 @@ func TestValidateNamesTheRule(t *testing.T) {
 
 func TestValidateReportsAllViolations(t *testing.T) {
 	var got []quorum.Rule
-	for _, e := range quorum.Broken((quorum.Configuration{}).Validate()) {
+	for _, e := range quorum.Violations((quorum.Configuration{}).Validate()) {
 		got = append(got, e.Rule)
 	}
 	want := []quorum.Rule{quorum.RuleRackID, quorum.RuleEpoch, quorum.RuleMembershipSize,

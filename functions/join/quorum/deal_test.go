@@ -212,7 +212,7 @@ func TestRecoverDoesNotTrustTheConfiguration(t *testing.T) {
 	deal := split(t, 1, plan(5))
 	deal.Config.Threshold = 1
 	_, err := quorum.Recover(deal.Config, deal.Shares)
-	if broken := quorum.Broken(err); len(broken) != 1 || broken[0].Rule != quorum.RuleThreshold {
+	if broken := quorum.Violations(err); len(broken) != 1 || broken[0].Rule != quorum.RuleThreshold {
 		t.Errorf("want the threshold refused, got %v", err)
 	}
 }
@@ -281,7 +281,7 @@ func TestSplitRejectsAnInvalidPlan(t *testing.T) {
 		p := plan(5)
 		c.change(&p)
 		deal, err := quorum.Split(random(1), p)
-		if broken := quorum.Broken(err); len(broken) != 1 || broken[0].Rule != c.rule {
+		if broken := quorum.Violations(err); len(broken) != 1 || broken[0].Rule != c.rule {
 			t.Errorf("%s: want %s, got %v", name, c.rule, err)
 		}
 		if len(deal.Shares) > 0 || !deal.Secret.IsZero() {

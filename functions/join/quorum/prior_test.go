@@ -174,7 +174,7 @@ func TestEncryptPriorAcceptsOnlyEarlierEpochs(t *testing.T) {
 		"an empty one":  {1: quorum.RackSecret{}},
 	} {
 		_, err := quorum.EncryptPrior(random(1), rackID, 5, secret, prior)
-		if broken := quorum.Broken(err); len(broken) != 1 || broken[0].Rule != quorum.RulePriorEpoch {
+		if broken := quorum.Violations(err); len(broken) != 1 || broken[0].Rule != quorum.RulePriorEpoch {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

@@ -32,7 +32,7 @@ func (e *TooFewSharesError) Error() string {
 //
 // The error wraps one of the following:
 //
-//   - the rule violations of an invalid configuration ([Broken] lists them);
+//   - the rule violations of an invalid configuration ([Violations] lists them);
 //   - one [*ShareError] per rejected share, sorted by member and combined with errors.Join;
 //   - a [*TooFewSharesError];
 //   - [ErrUneven].

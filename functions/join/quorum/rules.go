@@ -52,9 +52,9 @@ func (e *RuleError) Error() string {
 	return fmt.Sprintf("%s: %s (rule %s)", e.Field, e.Problem, e.Rule)
 }
 
-// Broken returns the rule violations in err, in the order in which they were found. It returns nil
+// Violations returns the rule violations in err, in the order in which they were found. It returns nil
 // if err is nil or is not a validation error.
-func Broken(err error) []*RuleError {
+func Violations(err error) []*RuleError {
 	var list ruleErrors
 	var single *RuleError
 	switch {
@@ -90,7 +90,7 @@ func (l *ruleErrors) add(rule Rule, field, format string, args ...any) {
 
 // addAll appends the rule violations in err, which may be nil.
 func (l *ruleErrors) addAll(err error) {
-	*l = append(*l, Broken(err)...)
+	*l = append(*l, Violations(err)...)
 }
 
 // err returns l as an error, or nil if l is empty.

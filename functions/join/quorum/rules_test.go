@@ -98,7 +98,7 @@ func TestCheckMembersReportsAllProblemsWithTheirFields(t *testing.T) {
 	}
 	err := quorum.CheckMembers("trust_quorum_peers", peers)
 	var got []string
-	for _, e := range quorum.Broken(err) {
+	for _, e := range quorum.Violations(err) {
 		got = append(got, e.Error())
 	}
 	want := []string{
@@ -118,14 +118,14 @@ func TestCheckMembersReportsAllProblemsWithTheirFields(t *testing.T) {
 }
 
 func TestBrokenFindsRulesAtAnyDepth(t *testing.T) {
-	if got := quorum.Broken(nil); got != nil {
+	if got := quorum.Violations(nil); got != nil {
 		t.Errorf("Broken(nil) returned %v", got)
 	}
-	if got := quorum.Broken(errors.New("else")); got != nil {
+	if got := quorum.Violations(errors.New("else")); got != nil {
 		t.Errorf("Broken of an unrelated error returned %v", got)
 	}
 	one := fmt.Errorf("wrapped: %w", quorum.CheckEpoch("epoch", 0))
-	if got := quorum.Broken(one); len(got) != 1 || got[0].Rule != quorum.RuleEpoch {
+	if got := quorum.Violations(one); len(got) != 1 || got[0].Rule != quorum.RuleEpoch {
 		t.Errorf("one rule: got %v", got)
 	}
 	many := quorum.CheckMembers("m", []wire.Baseboard{board(1), board(1)})

@@ -44,7 +44,7 @@ type Deal struct {
 // The result is fully determined by plan and the bytes read from random, so random must be
 // crypto/rand.Reader except in tests.
 //
-// Split fails if the plan is invalid ([Broken] lists the violations) or if reading from random
+// Split fails if the plan is invalid ([Violations] lists the violations) or if reading from random
 // fails.
 func Split(random io.Reader, plan Plan) (Deal, error) {
 	members := slices.SortedFunc(slices.Values(plan.Members), wire.Baseboard.Compare)

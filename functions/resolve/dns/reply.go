@@ -53,7 +53,7 @@ func failedf(format string, args ...any) reply {
 // parses completely, because accepting half of the records would drop the remaining backends.
 func parseReply(query *mdns.Msg, packet []byte) reply {
 	m := new(mdns.Msg)
-	err := store.Try(func() error { return m.Unpack(packet) })
+	err := store.CatchPanic(func() error { return m.Unpack(packet) })
 	if len(packet) < headerSize || m.Id != query.Id || !m.Response || m.Opcode != mdns.OpcodeQuery {
 		return reply{kind: unrelated}
 	}

@@ -100,3 +100,9 @@ func SourceOf(s *wire.Source) string { return SourceID(s) }
 
 // Deprecated: Use [Query].
 type Question = Query
+
+// Deprecated: Use [Record.SaveAnswer].
+func (r *Record) Answered(sourceID string, f Found) (changed bool) { return r.SaveAnswer(sourceID, f) }
+
+// Deprecated: Use [Record.SaveLeases].
+func (r *Record) Leased(leases []Item[*Lease], now time.Time) { r.SaveLeases(leases, now) }

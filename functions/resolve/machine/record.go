@@ -92,9 +92,9 @@ func (r *Record) Define(s *wire.Source, now time.Time) (changed bool) {
 // Remove turns the record into a tombstone.
 func (r *Record) Remove() { r.Source, r.sourceID, r.Answer = nil, "", nil }
 
-// Answered saves f as the answer of the source with the given ID. It changes nothing if that source
+// SaveAnswer saves f as the answer of the source with the given ID. It changes nothing if that source
 // is no longer the record's source, or if f equals the saved answer.
-func (r *Record) Answered(sourceID string, f Found) (changed bool) {
+func (r *Record) SaveAnswer(sourceID string, f Found) (changed bool) {
 	if r.sourceID != sourceID || r.Source == nil || r.Answer != nil && r.Answer.equal(f) {
 		return false
 	}
@@ -106,11 +106,11 @@ func (r *Record) Answered(sourceID string, f Found) (changed bool) {
 	return true
 }
 
-// Leased saves the backends of the given live leases as the record's answer.
-func (r *Record) Leased(leases []Item[*Lease], now time.Time) {
+// SaveLeases saves the backends of the given live leases as the record's answer.
+func (r *Record) SaveLeases(leases []Item[*Lease], now time.Time) {
 	a := Answer{complete: true}
 	a.addLeases(leases, now, now) // fills in a.Backends, and clears a.complete if a lease cannot be decoded
-	r.Answered(r.sourceID, Found{Backends: a.Backends, Complete: a.complete, ObservedAt: now.UTC()})
+	r.SaveAnswer(r.sourceID, Found{Backends: a.Backends, Complete: a.complete, ObservedAt: now.UTC()})
 }
 
 // equal reports whether two sets are equal, ignoring observation and expiry times.

@@ -13,19 +13,19 @@ func TestRecord(t *testing.T) {
 		t.Error("only a new source must count as a change")
 	}
 	of := r.sourceID
-	if !r.Answered(of, Found{Backends: named("a"), Complete: true}) || r.Answered(of, Found{Backends: named("a"), Complete: true, ObservedAt: at(9)}) {
+	if !r.SaveAnswer(of, Found{Backends: named("a"), Complete: true}) || r.SaveAnswer(of, Found{Backends: named("a"), Complete: true, ObservedAt: at(9)}) {
 		t.Error("only a new answer must count as a change")
 	}
 	expires := at(5)
 	same := named("a")
 	same[0].ExpiresAt = &expires
-	if r.Answered(of, Found{Backends: same, Complete: true}) {
+	if r.SaveAnswer(of, Found{Backends: same, Complete: true}) {
 		t.Error("a refresh counted as a change")
 	}
-	if !r.Answered(of, Found{Backends: same, Complete: false}) || r.Answer.Backends[0].ExpiresAt != nil {
+	if !r.SaveAnswer(of, Found{Backends: same, Complete: false}) || r.Answer.Backends[0].ExpiresAt != nil {
 		t.Error("an incomplete answer must count as a change, and expiry times must not be stored")
 	}
-	if r.Answered("another", Found{Backends: named("b")}) || names(r.Answer.Backends) != "a" {
+	if r.SaveAnswer("another", Found{Backends: named("b")}) || names(r.Answer.Backends) != "a" {
 		t.Error("the answer of another source was saved")
 	}
 	withServers := &wire.Source{DNS: &wire.DNSSource{Name: dnsSource.DNS.Name, Servers: []string{"[::1]:53"}}}
@@ -36,7 +36,7 @@ func TestRecord(t *testing.T) {
 		t.Errorf("a static list must be its own answer: %+v", r.Answer)
 	}
 	r.Remove()
-	if r.Source != nil || r.Answer != nil || r.Answered("", Found{}) {
+	if r.Source != nil || r.Answer != nil || r.SaveAnswer("", Found{}) {
 		t.Errorf("after Remove, the record is %+v", r)
 	}
 	if !r.Define(staticSource, start) {
@@ -50,7 +50,7 @@ func TestRecordPreservesUnknownFields(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, change := range []func(){
-		func() { r.Answered(r.sourceID, Found{Backends: named("a")}) }, func() { r.Define(staticSource, start) }, r.Remove,
+		func() { r.SaveAnswer(r.sourceID, Found{Backends: named("a")}) }, func() { r.Define(staticSource, start) }, r.Remove,
 	} {
 		change()
 		if out := string(Encode(r)); !strings.Contains(out, `"n":9007199254740993`) || !strings.Contains(out, `"o":{"b":1,"a":[2]}`) {

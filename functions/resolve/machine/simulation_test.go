@@ -150,7 +150,7 @@ func (sim *simulation) store(s *modelService, recordOK, publishedOK bool) {
 	s.write = nil
 	if o.Recorded = write.Record == nil || recordOK; o.Recorded && write.Record != nil {
 		doc := *s.record.Value
-		if doc.Answered(write.Of, *write.Record) {
+		if doc.SaveAnswer(write.Of, *write.Record) {
 			s.record = &Item[*Record]{Key: s.name, Revision: sim.nextRevision(), Stored: sim.now, Value: &doc}
 		}
 	}

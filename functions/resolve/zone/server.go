@@ -114,7 +114,7 @@ func (s *Server) handler(z *zone, tcp bool, log *slog.Logger) dns.HandlerFunc {
 	return func(w dns.ResponseWriter, query *dns.Msg) {
 		var packet []byte
 		var d decision
-		err := store.Try(func() (err error) {
+		err := store.CatchPanic(func() (err error) {
 			var m *dns.Msg
 			m, d = z.reply(query, tcp, rand.Uint32(), time.Now()) // the random number rotates the backends, to spread load
 			packet, err = m.Pack()
