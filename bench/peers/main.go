@@ -3,9 +3,8 @@
 // Muster does not pull in etcd. Start reading at bench.run.
 //
 // The systems run one at a time on this machine, each with a new, empty store. A record maps agent
-// (process) names to their desired states, and a change sets the state of one agent. If a system
-// acknowledges a change that is later missing from the record, the table marks that measurement as
-// failed.
+// names to their desired states, and a change sets the state of one agent. If a system acknowledges
+// a change that is later missing from the record, the table marks that measurement as failed.
 package main
 
 import (

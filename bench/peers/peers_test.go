@@ -34,7 +34,7 @@ func TestTable_ShowsMediansRatiosAndFailures(t *testing.T) {
 	table.add(cell{"b", "one record"}, 10, nil)
 	table.add(cell{"a", fsyncs.name}, 0.254, nil)
 	if table.failed() {
-		t.Error("it has failed before anything did")
+		t.Error("the table reports a failure before any was added")
 	}
 	table.add(cell{"b", "one record"}, 10, errors.New("lost"))
 	const want = `| here | own records | one record | reads | fsyncs per change |
@@ -56,22 +56,22 @@ func (lossyStore) change(_ context.Context, _, _ string, state wire.State) (bool
 func (lossyStore) read(context.Context, string) (map[string]wire.Agent, error) { return nil, nil }
 func (lossyStore) rewrite(context.Context, string) error                       { return nil }
 
-func TestCaller_NoticesThatAnAcknowledgedChangeIsGone(t *testing.T) {
+func TestCaller_DetectsALostAcknowledgedChange(t *testing.T) {
 	c := &caller{store: lossyStore{}, acked: map[agent]wire.State{}}
 	if err := c.changeShared(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.checkAll(t.Context()); err == nil {
-		t.Error("reading: nothing was noticed")
+		t.Error("reading: the lost change was not detected")
 	}
 	if err := c.changeShared(t.Context()); err == nil {
-		t.Error("changing it again: nothing was noticed")
+		t.Error("changing it again: the lost change was not detected")
 	}
 }
 
-// TestBench_EverySystemDoesEveryLine runs every workload against real servers. With -short it skips
+// TestBench_EverySystemRunsEveryWorkload runs every workload against real servers. With -short it skips
 // etcd, which takes a minute to build on two cores.
-func TestBench_EverySystemDoesEveryLine(t *testing.T) {
+func TestBench_EverySystemRunsEveryWorkload(t *testing.T) {
 	kinds := []kind{kindMuster, kindLoop, kindEtcd}
 	if testing.Short() {
 		kinds = kinds[:2]

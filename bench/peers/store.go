@@ -19,7 +19,7 @@ import (
 )
 
 // store is the client interface to one of the benchmarked systems: Muster, etcd or plain NATS KV.
-// Each stores records, which map agent (process) names to their desired states.
+// Each stores records, which map agent names to their desired states.
 type store interface {
 	// change sets the state of an agent in a record, and reports whether the state was different
 	// before.
@@ -72,7 +72,7 @@ func createLoopBucket(ctx context.Context, url string) error {
 	return err
 }
 
-// musterStore sends requests to Muster's declare service, which does the read-modify-write.
+// musterStore sends requests to Muster's declare function, which does the read-modify-write.
 type musterStore struct {
 	declare client.DeclareCalls
 	ids     bool // every change carries a request id

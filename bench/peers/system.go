@@ -9,7 +9,7 @@ import (
 )
 
 // system is a row of the benchmark's results table: one of the compared stores, run with a number
-// of processes. Callers, the concurrent load generators, make read-modify-write updates to it.
+// of processes.
 type system struct {
 	name      string
 	kind      kind

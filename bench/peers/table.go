@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// table holds the benchmark results for one setup. It has a row for each system (a store
-// under comparison) and a column for each workload (an operation that callers repeat).
+// table holds the benchmark results for one setup. It has a row for each system and a column for
+// each workload.
 type table struct {
 	title     string
 	systems   []system

@@ -11,8 +11,7 @@ import (
 )
 
 // This file defines the work that the benchmark gives to each system. Callers are goroutines that
-// send one request at a time and verify that no acknowledged change is lost. A record is one stored
-// value, which maps the names of agents (processes) to their desired states.
+// send one request at a time and verify that no acknowledged change is lost.
 
 // Total numbers of callers and connections. They are divided evenly among the client processes.
 const (

@@ -28,9 +28,8 @@ func (asyncapi) Help() string {
 const apiVersion = "1.0.0"
 
 func (c asyncapi) Run(ctx context.Context, std cli.Streams) error {
-	// builtin.Values returns the definitions of Muster's functions (its NATS micro services), but
-	// omits the sled function: each sled (a server in a rack) serves that one on subjects that
-	// contain the sled's part and serial number. Describe it once, with placeholders for both.
+	// builtin.Values omits the sled function, because each sled serves it on subjects that contain
+	// the sled's baseboard. Describe it once, with placeholders for the part and serial number.
 	anySled := sled.Function(wire.Baseboard{PartNumber: "{part}", SerialNumber: "{serial}"})
 	fns := append(builtin.Values(), anySled)
 	if c.Custom || c.Flags != (connection.Flags{}) {

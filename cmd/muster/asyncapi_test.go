@@ -163,7 +163,7 @@ func TestAsyncAPI(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := schema.Validate(doc); err != nil {
-			t.Errorf("not as the published schema says: %v", err)
+			t.Errorf("the published schema rejects the document: %v", err)
 		}
 		doc["topics"] = 1
 		if schema.Validate(doc) == nil {
@@ -186,15 +186,15 @@ func TestAsyncAPI(t *testing.T) {
 		}
 	}
 	if _, ok := addresses["trigger.declare.view"]; ok {
-		t.Error("what changes nothing has a trigger")
+		t.Error("a read-only op has a trigger")
 	}
-	for what, corrupt := range map[string]func(map[string]any){ // the check can fail
+	for what, corrupt := range map[string]func(map[string]any){ // the validator must reject each of these
 		"version": func(d map[string]any) { d["asyncapi"] = "2.6.0" },
-		"a reference into nothing": func(d map[string]any) {
+		"a dangling reference": func(d map[string]any) {
 			d["operations"].(map[string]any)["declare.set"].(map[string]any)["channel"] = map[string]any{"$ref": "#/channels/none"}
 		},
 		"an unknown member": func(d map[string]any) { d["topics"] = 1 },
-		"a parameter too few": func(d map[string]any) {
+		"a missing parameter": func(d map[string]any) {
 			d["channels"].(map[string]any)["declare.set"].(map[string]any)["parameters"] = map[string]any{}
 		},
 		"an unknown direction": func(d map[string]any) {

@@ -17,7 +17,7 @@ import (
 
 // A terminal that closes breaks the daemon's log and sends SIGHUP. The daemon must survive the
 // first, and shut down cleanly on the second.
-func TestDaemon_StopsInOrderWhenItsTerminalCloses(t *testing.T) {
+func TestDaemon_StopsGracefullyWhenItsTerminalCloses(t *testing.T) {
 	t.Parallel()
 	// Under nohup the children would inherit an ignored SIGHUP. A handled signal is reset by exec.
 	hangups := make(chan os.Signal, 1)
@@ -40,15 +40,15 @@ func TestDaemon_StopsInOrderWhenItsTerminalCloses(t *testing.T) {
 			p := startProcess(t, args...)
 			p.readUntil(t, c.ready)
 			p.log.Close()
-			node.Restart()                // all but up log this
-			p.stopWith(t, syscall.SIGHUP) // all log this
+			node.Restart()                // every daemon except up logs this
+			p.stopWith(t, syscall.SIGHUP) // every daemon logs this
 		})
 	}
 }
 
 // A hive's --on-change command must finish even if it prints a lot and the hive's log is never
 // read.
-func TestDaemon_CommandsOfAHiveEndThoughNobodyReadsItsLog(t *testing.T) {
+func TestDaemon_UnreadLogDoesNotBlockHooks(t *testing.T) {
 	t.Parallel()
 	node := natstest.Start(t)
 	js, err := jetstream.New(natstest.Connect(t, node.URL()))
@@ -68,7 +68,7 @@ func TestDaemon_CommandsOfAHiveEndThoughNobodyReadsItsLog(t *testing.T) {
 	}
 	did := filepath.Join(t.TempDir(), "did")
 	startProcess(t, "hive", "--name", "h1", "--nats", node.URL(), "--on-change", "yes | head -c 300000; : >"+did)
-	natstest.Eventually(t, waitTimeout, "its command ends", func() bool {
+	natstest.Eventually(t, waitTimeout, "the hook exits", func() bool {
 		_, err := os.Stat(did)
 		return err == nil
 	})

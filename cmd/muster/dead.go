@@ -19,9 +19,7 @@ import (
 	"muster/wire"
 )
 
-// dead holds the subcommands of `muster dead`, which manage dead letters. A trigger is an
-// asynchronous request, queued in a JetStream stream. A trigger that fails permanently is moved to
-// the dead-letter stream, and the command line calls it a dead trigger.
+// dead holds the subcommands of `muster dead`, which manage dead letters.
 type dead struct {
 	List   deadList   `cmd:"" help:"Print a line for each dead trigger: its number, the time of failure, its subject, the error code and the number of deliveries."`
 	Show   deadShow   `cmd:"" help:"Print one dead trigger: its original headers, the reason for its failure, and its data."`

@@ -21,14 +21,14 @@ func TestDead(t *testing.T) {
 		node := natstest.Start(t)
 		url := node.URL()
 		if r := muster.Run("dead", "list", "--nats", url); r.Code != cli.Unavailable || !strings.Contains(r.Err, "is muster serving here?") {
-			t.Errorf("before the stream is there: %+v", r)
+			t.Errorf("before the stream exists: %+v", r)
 		}
 		muster.Serve(t, url)
 		js, err := jetstream.New(natstest.Connect(t, url))
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i := range 3 { // the agent is destroyed when they come, and created before they are replayed
+		for i := range 3 { // the agent is destroyed when the triggers arrive, and created before they are replayed
 			m := &nats.Msg{Subject: "muster.trigger.declare.set.h1.a", Header: nats.Header{"X-Mine": {"kept"}}}
 			m.Data = fmt.Appendf(nil, `{"specversion":"1.0","id":"%d","source":"/s","type":"t","data":{"state":"paused"}}`, i)
 			if i == 0 {
@@ -47,7 +47,7 @@ func TestDead(t *testing.T) {
 			}
 			return strings.FieldsFunc(r.Out, func(r rune) bool { return r == '\n' })
 		}
-		natstest.Eventually(t, 20*time.Second, "three are dead", func() bool { return len(list()) == 3 })
+		natstest.Eventually(t, 20*time.Second, "three dead letters", func() bool { return len(list()) == 3 })
 		line := regexp.MustCompile(`^\d+ \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ muster\.dead\.declare\.set\.h1\.a AgentDestroyed 1$`)
 		for _, l := range list() {
 			if !line.MatchString(l) {
@@ -66,7 +66,7 @@ func TestDead(t *testing.T) {
 			{[]string{"replay", "1", "--all"}, cli.Usage}, {[]string{"show"}, cli.Usage}, {[]string{"show", "x"}, cli.Usage},
 		} {
 			if r := muster.Run(append([]string{"dead", "--nats", url}[:1:1], append(c.args, "--nats", url)...)...); r.Code != c.code || r.Err == "" {
-				t.Errorf("%v: %+v, want exit %d and why", c.args, r, c.code)
+				t.Errorf("%v: %+v, want exit %d and the cause", c.args, r, c.code)
 			}
 		}
 		if r := muster.Run("call", "--nats", url, "declare.create.h1.a", `{"state":"up"}`); r.Code != cli.OK {
@@ -75,11 +75,11 @@ func TestDead(t *testing.T) {
 		if r := muster.Run("dead", "replay", "1", "--nats", url); r.Code != cli.OK || r.Out != "1 muster.trigger.declare.set.h1.a\n" {
 			t.Errorf("replay: %+v", r)
 		}
-		natstest.Eventually(t, 20*time.Second, "it is applied", func() bool {
+		natstest.Eventually(t, 20*time.Second, "the replayed trigger is applied", func() bool {
 			return strings.Contains(muster.Run("call", "--nats", url, "declare.view.h1").Out, "paused")
 		})
 		muster.Run("call", "--nats", url, "declare.set.h1.a", `{"state":"offline"}`)
-		if r := muster.Run("dead", "replay", "1", "--nats", url); r.Code != cli.OK || r.Out != "" || r.Err == "" { // twice is safe
+		if r := muster.Run("dead", "replay", "1", "--nats", url); r.Code != cli.OK || r.Out != "" || r.Err == "" { // a second replay is harmless
 			t.Errorf("replayed again: %+v", r)
 		}
 		if r := muster.Run("dead", "replay", "--all", "--nats", url); r.Code != cli.OK || strings.Count(r.Out, "\n") != 2 {
@@ -88,14 +88,15 @@ func TestDead(t *testing.T) {
 		if r := muster.Run("dead", "replay", "--all", "--nats", url); r.Code != cli.OK || r.Out != "" {
 			t.Errorf("replay --all again: %+v", r)
 		}
-		natstest.Eventually(t, 20*time.Second, "none is left", func() bool {
+		natstest.Eventually(t, 20*time.Second, "no dead letter is left", func() bool {
 			s, err := js.Stream(t.Context(), wire.StreamTriggers)
 			return err == nil && s.CachedInfo().State.Msgs == 0
 		})
 		if l := list(); len(l) != 0 {
 			t.Errorf("left: %q", l)
 		}
-		// The one that a broken connection left on the list is replayed again, and taken once.
+		// A dead letter that a broken connection left in the stream is replayed again, but applied
+		// once.
 		s, err := js.Stream(t.Context(), wire.StreamDead)
 		if err != nil {
 			t.Fatal(err)
@@ -110,7 +111,7 @@ func TestDead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if last := triggers.CachedInfo().State.LastSeq; last != 7 { // three, three replayed, and this one
+		if last := triggers.CachedInfo().State.LastSeq; last != 7 { // three originals, their replays, and this one
 			t.Errorf("%d triggers were published, want 7", last)
 		}
 	})
@@ -128,7 +129,7 @@ func TestDeadAndWatch_NotPermitted(t *testing.T) {
 			began := time.Now()
 			r := muster.Run(append(command, "--nats", url)...)
 			if r.Code != cli.Refused || !strings.Contains(strings.ToLower(r.Err), "permissions violation") || strings.Count(r.Err, "\n") != 1 {
-				t.Errorf("%v: %+v, want exit %d and why", command, r, cli.Refused)
+				t.Errorf("%v: %+v, want exit %d and the cause", command, r, cli.Refused)
 			}
 			if took := time.Since(began); took > 0 {
 				t.Errorf("%v took %v", command, took)

@@ -103,7 +103,7 @@ func TestDeploy_Units(t *testing.T) {
 		// systemd treats SIGHUP, SIGINT, SIGTERM and SIGPIPE as a clean exit, and by default stops
 		// restarting a unit after five starts in ten seconds.
 		if !slices.Equal(unit["Restart"], []string{"always"}) || !slices.Equal(unit["StartLimitIntervalSec"], []string{"0"}) {
-			t.Errorf("%s: it may end for good", file)
+			t.Errorf("%s: systemd may stop restarting the unit", file)
 		}
 		start := strings.Fields(example.Replace(strings.Join(unit["ExecStart"], " ")))
 		if filepath.Base(start[0]) != "muster" {
@@ -111,10 +111,10 @@ func TestDeploy_Units(t *testing.T) {
 		}
 		expectValidArgs(t, start[1:])
 		if d, err := time.ParseDuration(unit["TimeoutStopSec"][0] + "s"); err != nil || d <= serve.StopWithin {
-			t.Errorf("%s: killed after %v, it may take %v", file, d, serve.StopWithin)
+			t.Errorf("%s: killed after %v, but a graceful shutdown may take %v", file, d, serve.StopWithin)
 		}
 		if !slices.Equal(unit["RestartPreventExitStatus"], []string{"2"}) {
-			t.Errorf("%s: exactly a usage error must end it for good", file)
+			t.Errorf("%s: a usage error, and nothing else, must prevent a restart", file)
 		}
 		// Hives and sleds work without the cluster, so there is nothing to wait for.
 		waits := slices.Equal(slices.Concat(unit["Type"], unit["TimeoutStartSec"], unit["JobRunningTimeoutSec"]), []string{"notify", "infinity", "120"})
@@ -126,10 +126,10 @@ func TestDeploy_Units(t *testing.T) {
 			t.Errorf("%s: an agent's OOM kill or threads would take the hive down", file)
 		}
 		if runs != slices.Equal(unit["Delegate"], []string{"yes"}) {
-			t.Errorf("%s: Delegate %q; exactly the runner needs a cgroup", file, unit["Delegate"])
+			t.Errorf("%s: Delegate %q; the runner's unit, and no other, needs a cgroup", file, unit["Delegate"])
 		}
 		if commands := runs || strings.Contains(unit["ExecStart"][0], " --on-"); commands != slices.Equal(unit["KillMode"], []string{"process"}) {
-			t.Errorf("%s: KillMode %q; what its commands left running, and nothing else, must outlive it", file, unit["KillMode"])
+			t.Errorf("%s: KillMode %q; the processes that hooks or the runner started, and no others, must outlive the daemon", file, unit["KillMode"])
 		}
 		for _, variables := range unit["Environment"] {
 			for _, v := range strings.Fields(variables) {
@@ -137,7 +137,7 @@ func TestDeploy_Units(t *testing.T) {
 				expectEnvVarRead(t, name)
 				credential, ok := strings.CutPrefix(value, "%d/")
 				if !ok || !slices.ContainsFunc(unit["LoadCredential"], func(s string) bool { return strings.HasPrefix(s, credential+":") }) {
-					t.Errorf("%s: %s is no credential that is loaded", file, v)
+					t.Errorf("%s: %s is not a loaded credential", file, v)
 				}
 			}
 		}
@@ -333,13 +333,13 @@ func TestDeploy_Kubernetes(t *testing.T) {
 		}
 	}
 	if d.Replicas < 2 || pdb.MinAvailable < 1 || pdb.MinAvailable >= d.Replicas || d.Strategy.RollingUpdate.MaxUnavailable != 0 {
-		t.Errorf("%d replicas, %d of them always, %+v", d.Replicas, pdb.MinAvailable, d.Strategy)
+		t.Errorf("%d replicas, %d of them always available, %+v", d.Replicas, pdb.MinAvailable, d.Strategy)
 	}
 	if pod.ServiceAccountName != byKind[want[2]].Metadata.Name || pod.AutomountToken == nil || *pod.AutomountToken {
 		t.Errorf("service account %q, token %v", pod.ServiceAccountName, pod.AutomountToken)
 	}
 	if time.Duration(pod.Grace)*time.Second <= serve.StopWithin {
-		t.Errorf("killed after %d s, it may take %v", pod.Grace, serve.StopWithin)
+		t.Errorf("killed after %d s, but a graceful shutdown may take %v", pod.Grace, serve.StopWithin)
 	}
 	c := pod.Containers[0]
 	expectValidArgs(t, c.Args)
@@ -362,7 +362,7 @@ func TestDeploy_Kubernetes(t *testing.T) {
 		t.Errorf("volume %+v", v)
 	}
 	if s := c.SecurityContext; s.Escalation == nil || *s.Escalation || !s.ReadOnly || !slices.Contains(s.Capabilities.Drop, "ALL") || !pod.SecurityContext.RunAsNonRoot {
-		t.Errorf("the container has more than it needs: %+v", s)
+		t.Errorf("the container has more privileges than it needs: %+v", s)
 	}
 }
 

@@ -21,7 +21,7 @@ func TestHelp(t *testing.T) {
 		t.Errorf("muster --help: %+v", top)
 	}
 	if bare := muster.Run(); bare != top {
-		t.Errorf("muster alone prints something else than muster --help: %+v", bare)
+		t.Errorf("the output of muster without arguments differs from that of muster --help: %+v", bare)
 	}
 	expectHelpContains(t, top, "muster up", "Exit codes: 0 success, 2 usage, 3 refused, 4 conflict, 5 unavailable")
 	if !strings.HasPrefix(top.Out, "Muster runs serverless functions on NATS") || strings.Count(top.Out, "\n") > 60 {

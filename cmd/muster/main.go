@@ -1,10 +1,5 @@
 // Command muster is the single binary of Muster, a fleet control plane on NATS. It contains the
 // server, the daemons for managed machines, and the operator tools. Start with the commands type.
-//
-// A function is one of the control plane's NATS services, and an op is one of its endpoints. A hive
-// is a managed host, whose declaration is the desired state of its agents (workloads). A sled is a
-// server in a rack, and the trust quorum is the group of sleds that each hold a share of the rack's
-// secret. A trigger is an asynchronous request.
 package main
 
 import (
@@ -115,7 +110,7 @@ func command(ctx context.Context, args []string, std cli.Streams) int {
 		Complete manual.Complete `cmd:"" name:"__complete" hidden:""`
 		Version  cli.Version     `help:"Print Muster's version and the minimum NATS version."`
 	}
-	fns := builtin.Values() // definitions of all functions and their ops
+	fns := builtin.Values()
 	// These commands do not need the generated op subcommands, and building those would double their run time.
 	if name := cli.CommandName(args); name == "status" || name == "call" {
 		fns = nil

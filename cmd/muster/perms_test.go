@@ -20,7 +20,7 @@ import (
 
 // `nats micro ls` sends one request, and every service instance replies to the same inbox. All
 // replies must be permitted, even when several services share a connection.
-func TestPerms_DiscoveryShowsWhatIsThere(t *testing.T) {
+func TestPerms_DiscoveryListsEveryService(t *testing.T) {
 	for _, format := range []string{"conf", "jwt"} {
 		t.Run(format, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestPerms_AdminMayRepair(t *testing.T) {
 			ask := func(args ...string) clitest.Result {
 				return muster.Run(append([]string{"call", "--context", filepath.Join(dir, "admin.admin.json"), "--nats", node.URL()}, args...)...)
 			}
-			natstest.Eventually(t, 20*time.Second, "a sled tells an admin who it is", func() bool { return ask("sled.P.S.identity").Code == cli.OK })
+			natstest.Eventually(t, 20*time.Second, "a sled reports its identity to an admin", func() bool { return ask("sled.P.S.identity").Code == cli.OK })
 			if r := ask("sled.P.S.reset", `{"rack_id":"none"}`); r.Code != cli.OK {
 				t.Errorf("%s: a sled is reset: %+v", format, r)
 			}

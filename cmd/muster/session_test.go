@@ -135,7 +135,7 @@ func expectStreamsMatchREADME(t *testing.T, readme string, nc *nats.Conn) {
 var requestIDPattern = regexp.MustCompile(`"request_id":"[A-Za-z0-9]{22}"`)
 
 // normalizeOutput converts command output to the form stored in transcripts. It replaces generated
-// request IDs with "…", and the list of all Muster functions (services) with FUNCTIONS.
+// request IDs with "…", and the list of all Muster functions with FUNCTIONS.
 func normalizeOutput(text string) string {
 	text = strings.ReplaceAll(text, `"`+strings.Join(builtin.Names(), `","`)+`"`, "FUNCTIONS")
 	return requestIDPattern.ReplaceAllString(text, `"request_id":"…"`)

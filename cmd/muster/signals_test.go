@@ -10,15 +10,15 @@ import (
 	"muster/runtime/natstest"
 )
 
-func TestSignals_TheFirstStops(t *testing.T) {
+func TestSignals_FirstStopsGracefully(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, "serve", "--nats", natstest.Start(t).URL(), "--http", "127.0.0.1:0")
 	p.readUntil(t, "ready nats=")
 	p.stopWith(t, syscall.SIGTERM)
 }
 
-// The command cannot finish its shutdown: it is blocked in a write to a pipe that nobody reads.
-func TestSignals_TheSecondEndsAtOnce(t *testing.T) {
+// The command cannot finish its shutdown: it is blocked in a write to a pipe that is never read.
+func TestSignals_SecondKillsImmediately(t *testing.T) {
 	t.Parallel()
 	args := []string{"perms"}
 	for i := range 1000 { // several times the capacity of a pipe
@@ -27,7 +27,7 @@ func TestSignals_TheSecondEndsAtOnce(t *testing.T) {
 	p := startProcess(t, args...)
 	p.readUntil(t, "\n")
 	signals := 0
-	natstest.Eventually(t, waitTimeout, "a further SIGTERM ends it", func() bool {
+	natstest.Eventually(t, waitTimeout, "a further SIGTERM kills the process", func() bool {
 		if p.cmd.Process.Signal(syscall.SIGTERM) == nil {
 			signals++
 		}

@@ -19,7 +19,7 @@ import (
 )
 
 // topology is the command `muster topology`. It prints the configurations of the JetStream streams
-// and KV buckets that Muster's functions (its NATS services) use.
+// and KV buckets that Muster's functions use.
 type topology struct {
 	Replicas int    `default:"1" placeholder:"N" help:"Number of JetStream replicas of each stream, 1 to 5 (default ${default})."`
 	Format   string `enum:"json,nack" default:"json" help:"json: configurations for nats stream add --config; nack: Kubernetes resources for NACK, the NATS controller (default ${default})."`

@@ -7,7 +7,7 @@ import (
 	"muster/cmd/muster/cli"
 )
 
-func TestUsage_NoHintNamesACommand(t *testing.T) {
+func TestUsage_SuggestsFlagsButNotCommands(t *testing.T) {
 	t.Parallel()
 	for _, typed := range []string{"ls", "hives", "ups", "u", "server", "slede", "cal", "dead lst", "dead repla", "watch rac", "sled unlok"} {
 		r := muster.Run(strings.Fields(typed)...)
@@ -16,6 +16,6 @@ func TestUsage_NoHintNamesACommand(t *testing.T) {
 		}
 	}
 	if r := muster.Run("serve", "--htp", ":0"); !strings.Contains(r.Err, `"--http"`) {
-		t.Errorf("a flag that was perhaps meant is not named: %+v", r)
+		t.Errorf("the error does not suggest the similar flag: %+v", r)
 	}
 }

@@ -1,6 +1,5 @@
-// Package hooks tests the example hook scripts in this directory. A hive (Muster's per-host daemon)
-// runs a hook to change or check the state of an agent (a workload), which here is a systemd unit
-// or a podman container.
+// Package hooks tests the example hook scripts in this directory. A hive runs a hook to change or
+// check the state of an agent, which here is a systemd unit or a podman container.
 package hooks
 
 import (

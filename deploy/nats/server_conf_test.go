@@ -1,6 +1,5 @@
 // Package nats_test checks the NATS configuration files in deploy/nats: they have the documented
-// settings, and Muster's declare function, the service that stores desired state, runs on a real
-// server started from server.conf.
+// settings, and the declare function runs on a real server started from server.conf.
 package nats_test
 
 import (
@@ -43,7 +42,7 @@ func TestServerConf_Settings(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !o.JetStream || !o.SyncAlways {
-		t.Errorf("JetStream %t, sync always %t: what is acknowledged must survive a power cut", o.JetStream, o.SyncAlways)
+		t.Errorf("JetStream %t, sync always %t: acknowledged writes must survive a power cut", o.JetStream, o.SyncAlways)
 	}
 	for what, host := range map[string]string{"clients": o.Host, "monitoring": o.HTTPHost} {
 		if ip := net.ParseIP(host); ip == nil || !ip.IsLoopback() {
@@ -51,10 +50,10 @@ func TestServerConf_Settings(t *testing.T) {
 		}
 	}
 	if o.Port != server.DEFAULT_PORT || o.HTTPPort != server.DEFAULT_HTTP_PORT {
-		t.Errorf("ports %d and %d: clients and probes look at NATS' own", o.Port, o.HTTPPort)
+		t.Errorf("ports %d and %d: clients and probes expect the default NATS ports", o.Port, o.HTTPPort)
 	}
 	if o.MaxPayload != server.MAX_PAYLOAD_SIZE {
-		t.Errorf("max_payload %d, want NATS' default %d, which Muster's limits count on", o.MaxPayload, server.MAX_PAYLOAD_SIZE)
+		t.Errorf("max_payload %d, want NATS' default %d, which Muster's limits depend on", o.MaxPayload, server.MAX_PAYLOAD_SIZE)
 	}
 	if o.MaxPending < 16*int64(o.MaxPayload) {
 		t.Errorf("max_pending %d is too near to max_payload %d", o.MaxPending, o.MaxPayload)
@@ -82,7 +81,7 @@ func wantFrozenClientsDropped(t *testing.T, o *server.Options) {
 
 // Every group of settings needs a comment, because operators copy an unexplained setting without
 // adapting it.
-func TestServerConf_EveryLineSaysWhy(t *testing.T) {
+func TestServerConf_EverySettingHasAComment(t *testing.T) {
 	for _, file := range []string{"server.conf", "cluster.conf"} {
 		previous := ""
 		for _, line := range strings.Split(readFile(t, file), "\n") {
@@ -235,9 +234,8 @@ func serveDeclare(t *testing.T, url string, options ...nats.Option) {
 	})
 }
 
-// requestDeclare calls the operation op of the declare function and decodes the reply. ids are the
-// trailing subject tokens: the hive (a managed host) and, optionally, the agent (a workload on it).
-// An error reply is returned as a *wire.Error.
+// requestDeclare calls op of the declare function and decodes the reply. ids are the trailing
+// subject tokens: the hive and, optionally, the agent. An error reply is returned as a *wire.Error.
 func requestDeclare(nc *nats.Conn, header nats.Header, body, op string, ids ...string) (d wire.Declaration, err error) {
 	msg := nats.NewMsg(wire.Subject(wire.Declare, op, ids...))
 	maps.Copy(msg.Header, header)

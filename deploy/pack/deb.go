@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// defaultMaintainer stands in for the address of whoever builds the packages.
+// defaultMaintainer is a placeholder for the packager's address.
 const defaultMaintainer = "Muster maintainers <maintainers@muster.invalid>"
 
 // controlTemplate is the control file of the Debian package. Its arguments are the version, the
@@ -28,7 +28,7 @@ Description: control plane for a fleet of machines, on NATS
 `
 
 // reloadScript makes systemd reload its unit files. It restarts no service, because operators must
-// restart Muster's control plane processes one at a time to keep it available.
+// restart replicas one at a time to keep Muster available.
 const reloadScript = `#!/bin/sh
 set -e
 if [ -z "${DPKG_ROOT:-}" ] && [ -d /run/systemd/system ]; then

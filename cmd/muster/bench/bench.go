@@ -1,7 +1,6 @@
-// Package bench implements `muster bench`, which measures Muster's functions (its NATS services)
-// and the raw NATS operations that they are built on, in one run against the same servers. The
-// ratios between the two are the useful result; absolute rates depend on the machine. Start with
-// [Command.Run].
+// Package bench implements `muster bench`, which measures Muster's functions and the raw NATS
+// operations that they are built on, in one run against the same servers. The ratios between the
+// two are the useful result; absolute rates depend on the machine. Start with [Command.Run].
 //
 // The benchmark applies as much load as it can. It removes the data that it created, even if it is
 // interrupted.
@@ -27,8 +26,7 @@ import (
 )
 
 // Command implements `muster bench`. Each caller is a goroutine of this process that sends one
-// request at a time. A hive is a managed host, an agent is a process on a hive, and a sled is a
-// server in a rack.
+// request at a time.
 type Command struct {
 	connection.Flags
 	Callers int           `default:"64" placeholder:"N" help:"Number of concurrent requests (default ${default})."`
@@ -131,14 +129,12 @@ func (b *benchmark) run(ctx context.Context) (err error) {
 	if err := b.report(workloads); err != nil {
 		return err
 	}
-	return b.measureJoins(ctx, joinWorkloads) // the second table: how long racks take to join the cluster
+	return b.measureJoins(ctx, joinWorkloads) // the second table
 }
 
-// workloads creates the benchmark's buckets and stream, and returns the rows ("lines") of the first
-// table in order. "declare.set" writes the desired state of one agent to a hive's record, and
-// "declare.view" reads that record. In the "own hives" rows each caller uses a different hive; in
-// the "one hive" rows all callers use the same one. In the closures, i is the caller's index and n
-// counts its requests.
+// workloads creates the benchmark's buckets and stream, and returns the rows of the first table in
+// order. In the "own hives" rows each caller uses a different hive; in the "one hive" rows all
+// callers use the same one. In the closures, i is the caller's index and n counts its requests.
 func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 	raw, err := b.newRawUpdater(ctx, plainBucket)
 	if err != nil {
@@ -171,7 +167,6 @@ func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 		return b.request(i, echoSubject, []byte(`{"state":"up","reply":"brief"}`))
 	}
 	sized := func(i, _ int) (*nats.Msg, error) { return b.request(i, sizedSubject, nil) }
-	// A lookup is a service discovery query. It returns the backends (addresses) of one service.
 	lookupSubject := wire.Subject(wire.Resolve, "lookup", b.prefix)
 	lookup := func(i, _ int) (*nats.Msg, error) { return b.request(i, lookupSubject, nil) }
 	fixedAgent := func(int) string { return "one" }
@@ -227,8 +222,7 @@ func (b *benchmark) workloads(ctx context.Context) ([]workload, error) {
 		{name: "KV update followed, one caller", callers: 1, do: sourced},
 		{name: "declare.set, one caller", callers: 1, do: set(hive, fixedAgent), compare: compareLatency},
 		// In the next two rows a caller changes its hive and waits for the resulting event. The
-		// first row sends the change as a trigger, an asynchronous request that is queued in a
-		// stream.
+		// first row sends the change as a trigger.
 		{name: "trigger, own hives", callers: triggerCallers * b.Callers, begin: events.subscribe, do: events.trigger, compare: compareTrigger},
 		{name: "event at 5,000/s", callers: b.Callers, pace: time.Duration(b.Callers) * time.Second / 5000, begin: events.consume, do: events.set},
 		{name: "declare.set, large hive", callers: 1, do: set(largeHive, agent), prepare: func() error { return b.declareAgents(largeHive(0), b.Agents) }},

@@ -90,7 +90,7 @@ func startMuster(t *testing.T) (connect string, js jetstream.JetStream) {
 func mustCall(t *testing.T, args ...string) (reply string) {
 	t.Helper()
 	var r clitest.Result
-	natstest.Eventually(t, waitLimit, "an answer", func() bool {
+	natstest.Eventually(t, waitLimit, "a reply", func() bool {
 		r = muster.Run(append([]string{"call", "--timeout=30s"}, args...)...)
 		return r.Code != cli.Unavailable
 	})
@@ -167,9 +167,9 @@ func TestBench_Interrupted(t *testing.T) {
 			t.Parallel()
 			connect, js := startMuster(t)
 			r := muster.Start(t, "bench", connect, "--time", "1m", "--callers", "4", "--sleds", "3", "--only", line)
-			natstest.Eventually(t, waitLimit, "something of the bench", func() bool { return len(leftBehind(t, js)) > 4 })
+			natstest.Eventually(t, waitLimit, "the benchmark's data", func() bool { return len(leftBehind(t, js)) > 4 })
 			if code := r.Stop(t); code == cli.OK {
-				t.Errorf("exit %d, though it did not measure what it should", code)
+				t.Errorf("exit %d, although the benchmark was interrupted", code)
 			}
 			if left := leftBehind(t, js); len(left) > 0 {
 				t.Errorf("left behind: %v", left)
@@ -178,12 +178,12 @@ func TestBench_Interrupted(t *testing.T) {
 	}
 }
 
-func TestBench_NobodyServes(t *testing.T) {
+func TestBench_FailsWithoutReplicas(t *testing.T) {
 	t.Parallel()
 	node := natstest.Start(t)
 	r := muster.Run("bench", "--nats", node.URL(), "--time", "100ms")
 	if r.Code != cli.Unavailable || !strings.Contains(r.Err, "is muster serve running?") {
-		t.Errorf("got %+v, want exit %d and why", r, cli.Unavailable)
+		t.Errorf("got %+v, want exit %d and the cause", r, cli.Unavailable)
 	}
 	js, err := jetstream.New(natstest.Connect(t, node.URL()))
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 )
 
 // cleanUp removes the benchmark's own buckets and stream. It also purges what the benchmark wrote
-// to Muster's buckets and streams: its hives (hosts) and racks, the idempotency records of its
-// requests, and its hives' events.
+// to Muster's buckets and streams: its hives and racks, the idempotency records of its requests,
+// and its hives' events.
 func (b *benchmark) cleanUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -32,17 +32,16 @@ func (b *benchmark) cleanUp(ctx context.Context) error {
 		return fmt.Errorf("remove the benchmark's events: %w", err)
 	}
 	// These hive names must match the ones that benchmark.workloads and eventWaiter.trigger write
-	// to. b.prefix is unique to this run, and b.Callers is the number of concurrent clients.
+	// to.
 	hives := []string{b.prefix + "-hot", b.prefix + "-large"}
 	for i := range b.Callers {
 		hives = append(hives, b.prefix+"-"+strconv.Itoa(i))
 	}
-	for i := range triggerCallers * b.Callers { // the hives of the workload that sends triggers (queued requests)
+	for i := range triggerCallers * b.Callers { // the hives of the trigger workload
 		hives = append(hives, b.prefix+"-t"+strconv.Itoa(i))
 	}
-	// BucketWanted holds each hive's declaration (desired state) and, under MemoKey, the
-	// idempotency records. The events stream sources that bucket, and so gets one event for each
-	// change to a declaration.
+	// BucketWanted holds the declarations and their idempotency records. The events stream sources
+	// that bucket, and so gets one event for each change to a declaration.
 	awaitLastEvent(ctx, declarations, events, hives)
 	for _, hive := range hives {
 		if err := errors.Join(

@@ -17,8 +17,8 @@ import (
 // This file implements the benchmark's baseline: a NATS micro service that replies without doing
 // any work.
 
-// sizedReplyBytes is the approximate size of a reply from Muster's service discovery
-// (resolve.lookup) that lists three addresses.
+// sizedReplyBytes is the approximate size of a reply from resolve.lookup that lists three
+// addresses.
 const sizedReplyBytes = 490
 
 // serveEcho serves echoSubject, which returns the request body, and sizedSubject, which returns
@@ -51,15 +51,15 @@ func (c Command) serveEcho(ctx context.Context, std cli.Streams) error {
 	return err
 }
 
-// startEcho runs serveEcho in a child process and waits until it is ready. Muster's services also
+// startEcho runs serveEcho in a child process and waits until it is ready. Muster's functions also
 // run in a separate process, so the comparison is fair.
 func (c Command) startEcho(ctx context.Context) (stop func(), err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	c.Flags = c.WithEnv()                                    // fill unset connection flags from the environment
-	cmd := exec.CommandContext(ctx, self, "bench", "--echo") // --echo selects serveEcho
+	c.Flags = c.WithEnv()
+	cmd := exec.CommandContext(ctx, self, "bench", "--echo")
 	cmd.Env = append(os.Environ(), "NATS_URL="+c.NATS, "NATS_CREDS="+c.Creds, "NATS_CONTEXT="+c.Context, "NATS_CA="+c.TLSCA, "MUSTER_INBOX_PREFIX="+c.Inbox)
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()

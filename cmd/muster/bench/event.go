@@ -16,13 +16,12 @@ import (
 	"muster/wire"
 )
 
-// This file implements the benchmark workloads that change the desired state of a hive (host) and
-// then wait for the event that Muster publishes for the change. Each caller, one of the benchmark's
-// concurrent clients, changes its own hive.
+// This file implements the benchmark workloads that change the desired state of a hive and then
+// wait for the event that Muster publishes for the change. Each caller changes its own hive.
 
-// triggerCallers multiplies the number of callers for the trigger workload. Triggers are
-// asynchronous requests queued in a stream. Real senders do not wait for the result, so they have
-// more triggers in flight than they would have synchronous requests.
+// triggerCallers multiplies the number of callers for the trigger workload. Real senders do not
+// wait for the result, so they have more triggers in flight than they would have synchronous
+// requests.
 const triggerCallers = 8
 
 // eventWaiter receives hive events and wakes the caller that is waiting for each.
@@ -106,7 +105,7 @@ func awaitEvent(signal chan struct{}) error {
 }
 
 // setBody returns the body of the n-th declare.set request, which sets the desired state of an
-// agent (a process on the hive). The state alternates between up and paused.
+// agent. The state alternates between up and paused.
 func setBody(n int) string {
 	return `{"state":"` + []string{"up", "paused"}[n%2] + `","reply":"brief"}`
 }

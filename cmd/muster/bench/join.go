@@ -28,10 +28,8 @@ import (
 	"muster/wire"
 )
 
-// This file measures rack joins. In a join, the sleds (servers) of a rack each receive a share of
-// the rack's secret (a key that is split among them) and a copy of the network config. The rack
-// then waits for an operator to complete the join. The sleds run in this process, each with its own
-// NATS connection and state directory.
+// This file measures rack joins, up to the state in which a rack waits for an operator to complete
+// the join. The sleds run in this process, each with its own NATS connection and store.
 
 // joinWorkload is one row of the join table: a number of racks that join concurrently.
 type joinWorkload struct {
@@ -99,8 +97,7 @@ func (b *benchmark) measureJoins(ctx context.Context, workloads []joinWorkload) 
 	return table.Flush()
 }
 
-// baseboard returns the identity of the benchmark's i-th sled. b.prefix is unique to this
-// invocation of the benchmark, and begins the name of everything that it creates.
+// baseboard returns the identity of the benchmark's i-th sled.
 func (b *benchmark) baseboard(i int) wire.Baseboard {
 	return wire.Baseboard{PartNumber: b.prefix, SerialNumber: strconv.Itoa(i)}
 }
@@ -256,7 +253,7 @@ func (b *benchmark) resetAll(racks []string) error {
 }
 
 // joinRequest returns the body of a request to join a rack of n sleds, numbered from first. All of
-// them become trust quorum peers, that is, holders of a share of the rack's secret.
+// them become trust quorum peers.
 func (b *benchmark) joinRequest(subnet string, first, n int) ([]byte, error) {
 	r := wire.JoinRequest{}
 	config := `{"rack_subnet":"` + subnet + `","infra_ip_first":"192.0.2.1","infra_ip_last":"192.0.2.9","ports":[{"port":"qsfp0",
@@ -281,7 +278,7 @@ func (b *benchmark) removeRacks(ctx context.Context) error {
 	for bucket, bucketKeys := range keys {
 		s, err := b.js.Stream(ctx, wire.BucketStream(bucket))
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
-			continue // the join service is not deployed
+			continue // the join function is not deployed
 		}
 		for _, key := range bucketKeys {
 			if err == nil {

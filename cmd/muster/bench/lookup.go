@@ -9,8 +9,8 @@ import (
 	"muster/wire"
 )
 
-// lookupWorkload names the benchmark of service discovery, in which all simulated clients look up
-// the same service.
+// lookupWorkload names the benchmark of service discovery, in which all callers look up the same
+// service.
 const lookupWorkload = "resolve.lookup"
 
 // registerService registers three backends for the service that lookupWorkload looks up. The
@@ -18,7 +18,7 @@ const lookupWorkload = "resolve.lookup"
 func (b *benchmark) registerService() error {
 	for i := range 3 {
 		body := fmt.Appendf(nil, `{"address":"[fd00::%d]:80","ttl":"1h"}`, i+1)
-		// The 0 selects the first client's connection.
+		// The 0 selects the first caller's connection.
 		if _, err := b.request(0, wire.Subject(wire.Resolve, "register", b.prefix, fmt.Sprintf("b%d", i)), body); err != nil {
 			return fmt.Errorf("register a backend of service %s: %w", b.prefix, err)
 		}

@@ -15,9 +15,8 @@ import (
 // This file implements the baseline workloads that write directly to a NATS KV bucket, without
 // Muster.
 
-// createSourcingStream creates a stream that copies every write to sourcedBucket, a scratch bucket
-// of the benchmark. The stream is configured like MUSTER_EVENTS, which records each write to
-// Muster's own buckets as an event. Updates to sourcedBucket then show what a raw write costs when
+// createSourcingStream creates a stream that copies every write to sourcedBucket. The stream is
+// configured like MUSTER_EVENTS. Updates to sourcedBucket then show what a raw write costs when
 // every change is also stored as an event.
 func (b *benchmark) createSourcingStream(ctx context.Context) error {
 	s, err := b.js.Stream(ctx, wire.StreamEvents)
@@ -41,9 +40,9 @@ func (b *benchmark) createSourcingStream(ctx context.Context) error {
 	return nil
 }
 
-// newRawUpdater creates a bucket with the same configuration as Muster's bucket of desired state
-// (wire.BucketWanted). It returns a workload function that makes one compare-and-set update of the
-// key that belongs to load generator i. That function ignores n and returns a nil message.
+// newRawUpdater creates a bucket with the same configuration as wire.BucketWanted. It returns a
+// workload function that makes one compare-and-set update of the key that belongs to caller i. That
+// function ignores n and returns a nil message.
 func (b *benchmark) newRawUpdater(ctx context.Context, bucket string) (func(i, n int) (*nats.Msg, error), error) {
 	s, err := b.js.Stream(ctx, wire.BucketStream(wire.BucketWanted))
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"muster/wire"
 )
 
-// workload is one row ("line") of the results table of `muster bench`: a request that concurrent
-// callers repeat. Each workload is measured in several timed rounds.
+// workload is one row of the results table of `muster bench`: a request that concurrent callers
+// repeat. Each workload is measured in several timed rounds.
 type workload struct {
 	name    string
 	callers int
@@ -122,7 +122,7 @@ func (b *benchmark) report(workloads []workload) error {
 			continue
 		}
 		compared := ""
-		if w.compare != nil && b.Only == "" { // the --only flag selects some workloads, and disables the ratios
+		if w.compare != nil && b.Only == "" {
 			compared = w.compare()
 		}
 		fmt.Fprintf(table, "%s\t%d\t%.0f\t%v\t%v\t%d\t%s\n", w.name, w.callers, s.rate(),

@@ -15,7 +15,7 @@ import (
 
 // A workload produces figures even if one request takes longer than a round, and ends if every
 // request fails.
-func TestBench_LineHasFigures(t *testing.T) {
+func TestBench_SlowOrFailingWorkloadEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		takes    time.Duration
 		fails    error

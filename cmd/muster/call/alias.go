@@ -9,10 +9,9 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// aliases maps the wire name (the name in the protocol) of an API operation, a request field or an
-// enum value to the word that operators use for it, such as "return" to "rollback". The command
-// line accepts both and always sends the wire name, so that servers of every release understand the
-// request.
+// aliases maps the wire name (the name in the protocol) of an op, a request field or an enum value
+// to the word that operators use for it, such as "return" to "rollback". The command line accepts
+// both and always sends the wire name, so that servers of every release understand the request.
 type aliases map[string]string
 
 // display returns the word that help shows for a wire name.

@@ -68,7 +68,7 @@ func (s bodySource) read(ctx context.Context, std cli.Streams, client *caller.Cl
 			return text, nil
 		}
 	}
-	code := cli.Refused                                       // the exit code for a rejected request
+	code := cli.Refused
 	if requestErr, ok := errors.AsType[*cli.Ended](err); ok { // a converter's request failed; keep its exit code
 		code = requestErr.Code
 	}

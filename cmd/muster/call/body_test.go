@@ -22,36 +22,36 @@ func writeTempFile(t *testing.T, text string) string {
 	return file
 }
 
-// What is wrong with a file is said before anything is sent: no server runs here.
-func TestCall_SaysWhatIsWrongWithAFile(t *testing.T) {
+// An invalid file is reported before anything is sent, so this test needs no server.
+func TestCall_ReportsAnInvalidFileBeforeSending(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		rack, err := os.ReadFile("../../../docs/rack.json")
 		if err != nil {
 			t.Fatal(err)
 		}
 		large := writeTempFile(t, "{")
-		if err := os.Truncate(large, 1<<30); err != nil { // takes no room
+		if err := os.Truncate(large, 1<<30); err != nil { // a sparse file
 			t.Fatal(err)
 		}
 		nowhere := natstest.Reserve(t).URL()
 		none := filepath.Join(t.TempDir(), "none.json")
 		for what, c := range map[string]struct {
-			file, says string
-			code       int
+			file, wantErr string
+			code          int
 		}{
 			"a trailing comma": {writeTempFile(t, strings.Replace(string(rack), `"bgp": []`, `"bgp": [],`, 1)),
 				"line 21, column 14: a trailing comma before the } at line 22, column 3", cli.Refused},
 			"a comment":   {writeTempFile(t, strings.Replace(string(rack), `"ports": [`, `"ports": [ // uplinks`, 1)), "line 11, column 16: a comment", cli.Refused},
 			"a gigabyte":  {large, "larger than 1048576 bytes", cli.Refused},
-			"a folder":    {t.TempDir(), "is a directory", cli.Usage},
+			"a directory": {t.TempDir(), "is a directory", cli.Usage},
 			"no file":     {none, "no such file", cli.Usage},
 			"no name":     {"", "-f is empty", cli.Usage},
 			"a web page":  {writeTempFile(t, "<!DOCTYPE html>"), "line 1, column 1: the body must be a JSON object; this is a web page", cli.Refused},
 			"a code page": {writeTempFile(t, "{\n\"agents\": {\"W\xe4rme\": {}}}"), "line 2, column 14: invalid UTF-8", cli.Refused},
 		} {
 			r := muster.Run("call", "--nats", nowhere, "join.start.r2", "-f", c.file)
-			if r.Code != c.code || strings.Contains(r.Out, `"error_code":"`) != (c.code == cli.Refused) || !strings.Contains(r.Err, c.says) || !strings.Contains(r.Err, c.file) {
-				t.Errorf("%s: %+v, want exit %d and %q", what, r, c.code, c.says)
+			if r.Code != c.code || strings.Contains(r.Out, `"error_code":"`) != (c.code == cli.Refused) || !strings.Contains(r.Err, c.wantErr) || !strings.Contains(r.Err, c.file) {
+				t.Errorf("%s: %+v, want exit %d and %q", what, r, c.code, c.wantErr)
 			}
 		}
 		r := muster.RunIn(`{"state":'up'}`, "call", "--nats", nowhere, "declare.set.h1.a", "-f", "-")
@@ -61,7 +61,7 @@ func TestCall_SaysWhatIsWrongWithAFile(t *testing.T) {
 	})
 }
 
-func TestCall_SendsWhatAFileSaysHoweverItWasSaved(t *testing.T) {
+func TestCall_AcceptsAnyFileEncoding(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		muster.Serve(t, node.URL())
@@ -74,9 +74,9 @@ func TestCall_SendsWhatAFileSaysHoweverItWasSaved(t *testing.T) {
 		if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		go func() { _ = os.WriteFile(pipe, []byte(text), 0o600) }() // a reader that never comes fails the test
+		go func() { _ = os.WriteFile(pipe, []byte(text), 0o600) }() // the test fails if the command never reads the pipe
 		for what, file := range map[string]string{
-			"lines of Windows": writeTempFile(t, text), "a byte order mark": writeTempFile(t, "\uFEFF"+text), "UTF-16": writeTempFile(t, utf16), "a pipe": pipe,
+			"CRLF line endings": writeTempFile(t, text), "a byte order mark": writeTempFile(t, "\uFEFF"+text), "UTF-16": writeTempFile(t, utf16), "a pipe": pipe,
 		} {
 			r := muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", file)
 			if r.Code != cli.OK || !strings.Contains(r.Out, `"agents":{"atlas":{"state":"up"}}`) {
@@ -85,7 +85,7 @@ func TestCall_SendsWhatAFileSaysHoweverItWasSaved(t *testing.T) {
 		}
 		r := muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", writeTempFile(t, strings.Replace(text, `"up"`, "\"up\u00a0\"", 1)))
 		if r.Code != cli.Refused || !strings.Contains(r.Out, "begins or ends with whitespace (line 2, column 33)") {
-			t.Errorf("a space that nobody sees: %+v", r)
+			t.Errorf("an invisible space: %+v", r)
 		}
 		r = muster.Run("call", "--nats", node.URL(), "declare.apply.h1", "-f", writeTempFile(t, ""))
 		if r.Code != cli.Refused || !json.Valid([]byte(r.Out)) || !strings.Contains(r.Err, "rack.json is empty") {
@@ -94,7 +94,7 @@ func TestCall_SendsWhatAFileSaysHoweverItWasSaved(t *testing.T) {
 	})
 }
 
-func TestCall_RefusesAnIDThatIsEmpty(t *testing.T) {
+func TestCall_RejectsAnEmptyID(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := muster.Run("call", "--nats", natstest.Reserve(t).URL(), "--id", "", "declare.set.h1.a", `{"state":"up"}`)
 		if r.Code != cli.Usage || !strings.Contains(r.Err, "--id is empty") {

@@ -1,6 +1,5 @@
-// Package call implements the commands that send requests to Muster's functions, which are NATS
-// micro services with one endpoint per op (operation). Start with [Command], which sends a raw
-// request. [Ops] generates a command with flags for every op.
+// Package call implements the commands that send requests to Muster's functions. Start with
+// [Command], which sends a raw request. [Ops] generates a command with flags for every op.
 //
 // `muster call` prints every reply on standard output, including error replies. Failures without a
 // reply, such as a lost connection, go to standard error. The exit code tells conflicts, rejected
@@ -27,7 +26,7 @@ type Command struct {
 	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a file, or from standard input with -."`
 	Timeout time.Duration `default:"15s" help:"Deadline for the request and its retries, at most 60s."`
 	ID      *string       `placeholder:"ID" help:"Idempotency key, sent as Muster-Request-Id. A repeat with the same id within 10 minutes is not applied again and gets the first reply. The default is a new id."`
-	bgpKeys               // the --bgp-key flag (field BGPKey): secrets that a rack's TOML file refers to
+	bgpKeys               // --bgp-key
 }
 
 // Help returns the long description for `muster call --help`.
@@ -56,8 +55,8 @@ func (c Command) Run(ctx context.Context, std cli.Streams) (err error) {
 	}
 	response, err := client.Send(ctx, subject, body)
 	if response != nil {
-		// If the body came from a TOML file that describes a rack of servers, an error reply is
-		// printed with that file's field names in place of the JSON ones.
+		// If the body came from a rack's TOML file, an error reply is printed with that file's
+		// field names in place of the JSON ones.
 		cmdio.PrintJSON(std.Out, translateRackError(c.File, body, response))
 		// If the request was rejected (a 4xx status other than 409) and the file was empty, name
 		// that as the cause.

@@ -20,7 +20,7 @@ import (
 	"muster/wire"
 )
 
-func TestCall_StoredRecordThatNobodyCanRead(t *testing.T) {
+func TestCall_UnreadableRecordIsAFault(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		muster.Serve(t, node.URL())
@@ -35,7 +35,7 @@ func TestCall_StoredRecordThatNobodyCanRead(t *testing.T) {
 	})
 }
 
-func TestCall_BucketGone(t *testing.T) {
+func TestCall_DeletedBucketIsUnavailable(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		muster.Serve(t, node.URL())
@@ -50,11 +50,11 @@ func TestCall_BucketGone(t *testing.T) {
 	})
 }
 
-func TestCall_NobodyThere(t *testing.T) {
+func TestCall_NoServerOrReplyIsUnavailable(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := muster.Run("call", "--nats", natstest.Reserve(t).URL(), "declare.view.h1")
 		if r.Code != cli.Unavailable || r.Out != "" || !strings.Contains(r.Err, "connect to NATS") {
-			t.Errorf("no server: %+v, want exit %d and why", r, cli.Unavailable)
+			t.Errorf("no server: %+v, want exit %d and the cause", r, cli.Unavailable)
 		}
 
 		node := natstest.Start(t, natstest.WithoutJetStream())
@@ -69,7 +69,7 @@ func TestCall_NobodyThere(t *testing.T) {
 		begin := time.Now()
 		r = muster.Run("call", "--nats", node.URL(), "--timeout", "50ms", "--id", "try-1", "declare.set.h1.mute", `{"state":"up"}`)
 		if r.Code != cli.Unavailable || r.Out != "" || !strings.Contains(r.Err, "may or may not have been applied") {
-			t.Errorf("no answer: %+v, want exit %d and that nothing is known", r, cli.Unavailable)
+			t.Errorf("no reply: %+v, want exit %d and an unknown outcome", r, cli.Unavailable)
 		}
 		if took := time.Since(begin); took != 50*time.Millisecond+time.Second { // the function has a second to report its timeout
 			t.Errorf("no answer took %v", took)
@@ -81,8 +81,8 @@ func TestCall_NobodyThere(t *testing.T) {
 	})
 }
 
-// JetStream answers for its stream of triggers, also when it has no room for one.
-func TestCall_TriggerThatIsNotTaken(t *testing.T) {
+// JetStream replies for the triggers stream, even when that stream is full.
+func TestCall_FailsIfATriggerIsNotStored(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.With(func(o *server.Options) { o.JetStreamMaxStore = 4096 }))
 		js, err := jetstream.New(natstest.Connect(t, node.URL()))
@@ -96,10 +96,10 @@ func TestCall_TriggerThatIsNotTaken(t *testing.T) {
 			return muster.Run("call", "--nats", node.URL(), "trigger.declare.set.h1.atlas", `{"x":"`+strings.Repeat("x", size)+`"}`)
 		}
 		if r := trigger(5000); r.Code != cli.OK {
-			t.Errorf("there is room: %+v", r)
+			t.Errorf("the stream has room: %+v", r)
 		}
 		if r := trigger(1); r.Code != cli.Unavailable || !strings.Contains(r.Out, `"stream":"MUSTER_TRIGGERS"`) {
-			t.Errorf("there is none: %+v, want exit %d", r, cli.Unavailable)
+			t.Errorf("the stream is full: %+v, want exit %d", r, cli.Unavailable)
 		}
 	})
 }
@@ -115,10 +115,10 @@ func TestCall_NotPermitted(t *testing.T) {
 		begin := time.Now()
 		r := muster.Run("call", "--nats", url, "--timeout", "20s", "declare.set.h1.atlas", `{"state":"up"}`)
 		if r.Code != cli.Refused || r.Out != "" || !strings.Contains(strings.ToLower(r.Err), "permissions violation") {
-			t.Errorf("got %+v, want exit %d and why", r, cli.Refused)
+			t.Errorf("got %+v, want exit %d and the cause", r, cli.Refused)
 		}
 		if took := time.Since(begin); took > 0 {
-			t.Errorf("took %v: it waited for an answer that cannot come", took)
+			t.Errorf("took %v: the command waited for a reply to a denied request", took)
 		}
 		if r := muster.Run("call", "--nats", node.URL(), "declare.view.h1"); r.Code != cli.Unavailable {
 			t.Errorf("without user: %+v, want exit %d", r, cli.Unavailable)
@@ -147,7 +147,7 @@ func TestCall_Interrupted(t *testing.T) {
 	})
 }
 
-func TestCall_InterruptedWhileItReads(t *testing.T) {
+func TestCall_InterruptedWhileReadingInput(t *testing.T) {
 	in, producer := io.Pipe()
 	defer producer.Close()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -155,7 +155,7 @@ func TestCall_InterruptedWhileItReads(t *testing.T) {
 	go func() {
 		code <- muster(ctx, []string{"call", "declare.set.h1.atlas", "-f", "-"}, cli.Streams{In: in, Out: &r.Out, Err: &r.Err})
 	}()
-	if _, err := producer.Write([]byte("{")); err != nil { // returns when that is read
+	if _, err := producer.Write([]byte("{")); err != nil { // returns once the command has read it
 		t.Fatal(err)
 	}
 	cancel()
@@ -165,7 +165,7 @@ func TestCall_InterruptedWhileItReads(t *testing.T) {
 			t.Errorf("exit %d, want %d: %s", got, cli.Interrupted, &r.Err)
 		}
 	case <-time.After(time.Minute):
-		t.Error("it still waits for the rest")
+		t.Error("the command still waits for the rest of its input")
 	}
 }
 

@@ -18,9 +18,9 @@ import (
 	"muster/wire"
 )
 
-// Ops returns a kong option that adds a command for each function (Muster's NATS services), with a
-// subcommand for each of its ops (operations), as in `muster declare set`. kong reads its grammar
-// from struct types and their tags, so this file builds those types at run time.
+// Ops returns a kong option that adds a command for each function, with a subcommand for each of
+// its ops, as in `muster declare set`. kong reads its grammar from struct types and their tags, so
+// this file builds those types at run time.
 func Ops(fns []spec.Function) kong.Option {
 	return kong.OptionFunc(func(k *kong.Kong) error {
 		for _, fn := range fns {
@@ -106,7 +106,7 @@ var reservedFlags = strings.Fields("help version log-level log-format nats creds
 var commonFieldHelp = map[string]string{
 	"after":       `Start after this entry. Pass the "next" value of the previous page.`,
 	"limit":       "Maximum number of entries to return.",
-	"select":      "Only hives that have all of these labels.", // a hive is a managed host
+	"select":      "Only hives that have all of these labels.",
 	"dry_run":     "Show the result without changing anything.",
 	"if_revision": "Apply only if this is the current revision. 0 means that no revision may exist yet.",
 	"reply":       "Omit the agents from the reply.",

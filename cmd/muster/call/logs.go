@@ -17,9 +17,9 @@ import (
 	"muster/wire"
 )
 
-// This file holds the two commands that move data between this machine and the hives (hosts).
+// This file holds the commands `muster logs` and `muster file upload`.
 
-// Logs is the command `muster logs`. It prints the output of an agent (workload).
+// Logs is the command `muster logs`. It prints the output of an agent.
 type Logs struct {
 	Hive             string `arg:"" help:"Name of the hive."`
 	Agent            string `arg:"" help:"Name of the agent, which for an app is the app's name."`

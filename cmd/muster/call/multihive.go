@@ -17,7 +17,7 @@ import (
 	"muster/wire"
 )
 
-// This file runs one op (API operation) on many hives (managed hosts), for --hives and --select.
+// This file runs one op on many hives, for --hives and --select.
 
 const (
 	// An op's subject ends in parameters, whose names are listed in op.IDs. hiveID is the name of
@@ -42,8 +42,8 @@ func (c *opCommand) acceptsManyHives() bool { return len(c.op.IDs) > 0 && c.op.I
 
 // resolveHives returns the hives that the flags select, sorted and without duplicates. It fails if
 // there are none. With --select, the result also includes every hive whose stored labels or
-// declaration (desired state) the server cannot read, because such a hive might match. unreadable
-// maps each such hive to the code of the read error.
+// declaration the server cannot read, because such a hive might match. unreadable maps each such
+// hive to the code of the read error.
 func (m multiHiveFlags) resolveHives(ctx context.Context, client *caller.Client, read form.Files) (hives []string, unreadable map[string]wire.Code, err error) {
 	unreadable = map[string]wire.Code{}
 	if m.Select.Values != nil {
@@ -90,8 +90,7 @@ func (m multiHiveFlags) listByLabels(ctx context.Context, client *caller.Client,
 // other requests. The command exits with the highest exit code that any of the requests produced.
 func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *caller.Client, ids []string, body requestBody) error {
 	// If the op has a confirm field, the user confirms once for all hives, with --yes or at the
-	// prompt, and each request gets its own hive's name in that field. A prompt needs a terminal,
-	// which std.Attended tests for.
+	// prompt, and each request gets its own hive's name in that field. A prompt needs a terminal.
 	needsConfirm := slices.ContainsFunc(c.flags, func(f fieldFlag) bool { return f.Name == confirmField })
 	if needsConfirm && (body[confirmField] != nil || !c.multiHive.Yes && !std.Attended()) {
 		return cmdio.UsageErrorf("--confirm applies to a single hive; for many hives, use --yes or confirm on a terminal")
@@ -103,7 +102,6 @@ func (c *opCommand) runOnHives(ctx context.Context, std cli.Streams, client *cal
 	if err == nil {
 		err = c.checkStops(ctx, std.Err, client, hives, body)
 	}
-	// Changes: the op mutates state
 	if err == nil && c.op.Changes && !body.isDryRun() && !c.multiHive.Yes && std.Attended() {
 		action := strings.Join(append([]string{c.function, c.op.Name}, ids...), " ")
 		err = std.Confirm(ctx, fmt.Sprintf("%s on %s: %s.\nContinue?", action, screen.Count(len(hives), hiveID), cmdio.AbbreviateList(hives)))

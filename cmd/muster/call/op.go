@@ -28,10 +28,9 @@ import (
 	"muster/wire"
 )
 
-// opCommand is the command for one op (operation) of a Muster function (NATS service), such as
-// `muster declare set`. Its positional arguments are the parameters of the op's NATS subject
-// (op.IDs), such as a host's name, and its flags are the fields of the request body. grammar.go
-// generates both from the op's description.
+// opCommand is the command for one op, such as `muster declare set`. Its positional arguments are
+// the parameters of the op's NATS subject (op.IDs), such as a hive's name, and its flags are the
+// fields of the request body. grammar.go generates both from the op's description.
 type opCommand struct {
 	kong.Plugins     // the generated arguments and flags
 	commonFlags      `group:"Request:"`
@@ -43,7 +42,7 @@ type opCommand struct {
 	aliases   aliases
 	parsed    reflect.Value  // generated struct that kong fills: the op's arguments, then its flags
 	flags     []fieldFlag    // one for each field of the request body
-	multiHive multiHiveFlags // --hives and --select, which run the op on many hives (hosts)
+	multiHive multiHiveFlags // --hives and --select, which run the op on many hives
 	keys      bgpKeys        // --bgp-key, which supplies the secrets that a rack's TOML file refers to
 	label     labelFlags
 	yaml      *document.Document // the file given with -f, if it is YAML

@@ -35,7 +35,7 @@ func startResponder(t *testing.T, handler nats.MsgHandler) *natstest.Node {
 	return node
 }
 
-func TestOps_AnOpThatComesLaterHasItsCommand(t *testing.T) {
+func TestOps_NewOpGetsACommand(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		help := withNewOp.Run("power", "cycle", "--help")
 		for _, want := range []string{`Costs ${money} and "time".`, "muster power cycle h1 --mode soft\n", "--mode=soft|hard", "--body-timeout=N", "--hives"} {
@@ -52,7 +52,7 @@ func TestOps_AnOpThatComesLaterHasItsCommand(t *testing.T) {
 	})
 }
 
-func TestMany_CutShortTellsOfEveryHive(t *testing.T) {
+func TestMultiHive_AbortedRunReportsEveryHive(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		var hives []string
 		for i := range 1000 {
@@ -76,7 +76,7 @@ func TestMany_CutShortTellsOfEveryHive(t *testing.T) {
 			got := withNewOp(ctx, args, cli.Streams{Out: &out, Err: &errs})
 			done, unknown, not := strings.Count(out.String(), "{}\n"), strings.Count(out.String(), wire.Unknown), strings.Count(out.String(), wire.NotApplied)
 			if got != code || done+unknown+not != 1000 || not < 800 || int(asked.Load()) > done+unknown || code == cli.Interrupted && unknown > 0 {
-				t.Errorf("exit %d, want %d; %d were asked; done %d, unknown %d, not applied %d\n%s", got, code, asked.Load(), done, unknown, not, &errs)
+				t.Errorf("exit %d, want %d; %d requests were sent; done %d, unknown %d, not applied %d\n%s", got, code, asked.Load(), done, unknown, not, &errs)
 			}
 		}
 	})

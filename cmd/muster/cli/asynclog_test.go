@@ -16,7 +16,7 @@ func (s *blockedWriter) Write(b []byte) (int, error) {
 	return s.Builder.Write(b)
 }
 
-func TestLogbook_NobodyWaitsForAReaderThatStandsStill(t *testing.T) {
+func TestAsyncLog_StalledReaderDoesNotBlockWrites(t *testing.T) {
 	t.Parallel()
 	to := &blockedWriter{wait: make(chan struct{})}
 	log := newAsyncLog(to, logFlags{})

@@ -8,8 +8,8 @@ import (
 	"muster/cmd/muster/internal/cmdline"
 )
 
-// logFlags holds the log flags, which every command accepts. Help shows them only for daemons
-// (long-running commands), because other commands log very little.
+// logFlags holds the log flags, which every command accepts. Help shows them only for daemons,
+// because other commands log very little.
 type logFlags struct {
 	LogLevel  logLevel  `env:"MUSTER_LOG_LEVEL" placeholder:"debug|info|warn|error" group:"Log:" help:"Minimum level to log (default info)."`
 	LogFormat logFormat `env:"MUSTER_LOG_FORMAT" placeholder:"text|json" group:"Log:" help:"Format of log lines (default text)."`

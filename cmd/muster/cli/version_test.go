@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRelease_SaysWhatTheBuildKnows(t *testing.T) {
+func TestRelease_IsDerivedFromBuildInfo(t *testing.T) {
 	t.Parallel()
 	built := func(version string, settings ...string) *debug.BuildInfo {
 		info := &debug.BuildInfo{GoVersion: "go1.26.8", Main: debug.Module{Version: version}}
@@ -27,7 +27,7 @@ func TestRelease_SaysWhatTheBuildKnows(t *testing.T) {
 			built("v0.0.0-20261220100000-81a68dc5e1f2", "vcs.revision", revision, "vcs.time", "2026-12-20T10:00:00Z"),
 			"81a68dc5e1f2", "muster 1.0.0+20261220100000.g81a68dc5e1f2 (revision " + revision + " of 2026-12-20T10:00:00Z), go1.26.8",
 		},
-		"a changed one": {
+		"a modified checkout": {
 			built("(devel)", "vcs.revision", revision, "vcs.time", "2026-12-20T10:00:00Z", "vcs.modified", "true"),
 			"81a68dc5e1f2.modified", "muster 1.0.0+20261220100000.g81a68dc5e1f2.dirty (revision " + revision + " of 2026-12-20T10:00:00Z, with changes), go1.26.8",
 		},

@@ -39,7 +39,7 @@ func (c Flags) Dial(options ...nats.Option) (*nats.Conn, error) {
 	return withExitCode(dial.Flags(c).Dial(assignedInbox, options...))
 }
 
-// DialToAsk is like Dial, for commands that only send requests to Muster's services and never use
+// DialToAsk is like Dial, for commands that only send requests to Muster's functions and never use
 // JetStream directly. It ignores a NATS context's JetStream settings instead of rejecting them.
 func (c Flags) DialToAsk(options ...nats.Option) (*nats.Conn, error) {
 	return withExitCode(dial.Flags(c).DialToAsk(assignedInbox, options...))
@@ -80,7 +80,7 @@ func Failed(ctx context.Context, operation string, err error) error {
 // DialFailed attaches the exit code Unavailable and a hint to an error from Dial. An error that
 // already has an exit code, such as a usage error, is returned unchanged.
 func DialFailed(err error) error {
-	if e, ok := errors.AsType[*cli.Ended](err); ok { // Ended is an error with an exit code
+	if e, ok := errors.AsType[*cli.Ended](err); ok {
 		return e
 	}
 	if errors.Is(err, nats.ErrAuthorization) {
@@ -92,8 +92,8 @@ func DialFailed(err error) error {
 	return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; check that the server is running, and set its address and your credentials with --context, or with --nats, --creds and --tlsca", err))
 }
 
-// CloseBus closes bus, a NATS connection, and waits at most timeout for its pending messages. It
-// takes no ctx, because a command's ctx has usually ended by the time the command closes bus.
+// CloseBus closes bus, and waits at most timeout for its pending messages. It takes no ctx, because
+// a command's ctx has usually ended by the time the command closes bus.
 func CloseBus(bus *runtime.Bus, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()

@@ -163,7 +163,7 @@ func TestConnection_FlagsThenEnvironmentThenSelectedContext(t *testing.T) {
 	})
 }
 
-func TestConnection_ContextFileBesideUs(t *testing.T) {
+func TestConnection_ContextFileInWorkingDirectory(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url, _ := startNamedServer(t, "A")
 		t.Chdir(t.TempDir())
@@ -175,7 +175,7 @@ func TestConnection_ContextFileBesideUs(t *testing.T) {
 }
 
 // No error may print a password that makes the URL unparsable.
-func TestConnection_NoWordOfAPasswordThatBreaksTheURL(t *testing.T) {
+func TestConnection_ErrorsHideAPasswordThatBreaksTheURL(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 		file := clitest.Write(t, filepath.Join(t.TempDir(), "c.json"), `{"url":"nats://muster:hush/hush@127.0.0.1:4222"}`)

@@ -75,9 +75,9 @@ var onlyCall = clitest.Of[struct {
 	Call call.Command `cmd:""`
 }](kong.Vars(builtin.Vars()))
 
-// TestSecrets_AreShownNowhere puts marked secrets into every NATS context field, variable and flag,
+// TestSecrets_NeverAppearInOutputOrLogs puts marked secrets into every NATS context field, variable and flag,
 // and checks that none appears in the output or logs.
-func TestSecrets_AreShownNowhere(t *testing.T) {
+func TestSecrets_NeverAppearInOutputOrLogs(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.WithoutJetStream(), natstest.With(func(o *server.Options) { o.Username, o.Password = "somebody", "else" }))
 		address := strings.TrimPrefix(node.URL(), "nats://")
@@ -88,7 +88,7 @@ func TestSecrets_AreShownNowhere(t *testing.T) {
 		}
 		t.Setenv("PATH", bin+string(filepath.ListSeparator)+os.Getenv("PATH"))
 		context := filepath.Join(t.TempDir(), "c.json")
-		said, logs := map[string]bool{}, map[string]int{}
+		messages, logs := map[string]bool{}, map[string]int{}
 		try := func(where string, args ...string) {
 			r := onlyCall.Run(append([]string{"call", "declare.list", "--timeout", "1s"}, args...)...)
 			checkNoSecret(t, where, r.Out+r.Err)
@@ -96,12 +96,12 @@ func TestSecrets_AreShownNowhere(t *testing.T) {
 				t.Errorf("%s: exit %d, %s", where, r.Code, r.Err)
 			}
 			place, _, _ := strings.Cut(where, ",")
-			if said[r.Err] = true; r.Code != cli.Unavailable || logs[place] == 1 {
+			if messages[r.Err] = true; r.Code != cli.Unavailable || logs[place] == 1 {
 				return
 			}
 			logs[place]++
 			d := muster.Start(t, append([]string{"hive", "--name", "h1"}, args...)...)
-			natstest.Eventually(t, 10*time.Second, "it says that it can not connect", func() bool { return d.Err.String() != "" || len(d.Code) > 0 })
+			natstest.Eventually(t, 10*time.Second, "a connection error", func() bool { return d.Err.String() != "" || len(d.Code) > 0 })
 			d.Stop(t)
 			checkNoSecret(t, where+", log", d.Out.String()+d.Err.String())
 		}
@@ -151,11 +151,11 @@ func TestSecrets_AreShownNowhere(t *testing.T) {
 				t.Setenv("NATS_URL", "")
 			}
 		}
-		if len(said) < 30 {
-			t.Errorf("only %d errors were seen", len(said))
+		if len(messages) < 30 {
+			t.Errorf("only %d errors were seen", len(messages))
 		}
 		if testing.Verbose() {
-			for text := range said {
+			for text := range messages {
 				t.Log(text)
 			}
 		}

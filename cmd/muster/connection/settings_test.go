@@ -14,7 +14,7 @@ import (
 )
 
 // Credentials may come from a context, a file, the environment or nsc, as with the nats CLI.
-func TestSettings_AsTheNATSToolHasThem(t *testing.T) {
+func TestSettings_MatchTheNATSCLI(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url, door := startNamedServer(t, "A")
 		dir := t.TempDir()
@@ -44,7 +44,7 @@ func TestSettings_AsTheNATSToolHasThem(t *testing.T) {
 			token   string // or password
 		}{
 			"creds":                       {context: members{"creds": creds}, signs: true},
-			"creds in a folder of $DIR":   {context: members{"creds": "$DIR/of-a-user.creds"}, signs: true},
+			"creds in the directory $DIR": {context: members{"creds": "$DIR/of-a-user.creds"}, signs: true},
 			"creds by URL":                {context: members{"creds": "file://" + creds}, signs: true},
 			"creds, embedded":             {context: members{"creds": embedded(read(creds))}, signs: true},
 			"creds in the environment":    {context: members{"creds": "env://OF_A_USER"}, signs: true},
@@ -57,7 +57,7 @@ func TestSettings_AsTheNATSToolHasThem(t *testing.T) {
 			"password in the environment": {context: members{"user": "anna", "password": "env://PASSWORD"}, user: "anna", token: "pass word"},
 			"password in a file":          {context: members{"user": "anna", "password": "file://" + clitest.Write(t, filepath.Join(dir, "password"), "secret\r\n")}, user: "anna", token: "secret"},
 			"token":                       {context: members{"token": "secret"}, token: "secret"},
-			"what others write":           {context: members{"token": "secret", "windows_ca_certs_match": nil, "tls_first": false, "later": members{"a": 1}, "n": 7}, token: "secret"},
+			"fields of other tools":       {context: members{"token": "secret", "windows_ca_certs_match": nil, "tls_first": false, "later": members{"a": 1}, "n": 7}, token: "secret"},
 			"NATS_USER, NATS_PASSWORD":    {env: map[string]string{"NATS_USER": "anna", "NATS_PASSWORD": "secret\n"}, user: "anna", token: "secret"},
 			"NATS_USER alone is a token":  {env: map[string]string{"NATS_USER": "secret"}, token: "secret"},
 			"NATS_TOKEN":                  {env: map[string]string{"NATS_TOKEN": "secret"}, token: "secret"},
@@ -92,10 +92,10 @@ func TestSettings_AsTheNATSToolHasThem(t *testing.T) {
 	})
 }
 
-func TestSettings_TellTheCause(t *testing.T) {
+func TestSettings_ErrorsNameTheCause(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		dir := t.TempDir()
-		for _, c := range []struct{ variable, value, says string }{
+		for _, c := range []struct{ variable, value, wantErr string }{
 			{"NATS_URL", `"nats://127.0.0.1:4222"`, "quotes"},
 			{"NATS_URL", `'nats://127.0.0.1:4222'`, "quotes"},
 			{"NATS_URL", `nats://127.0.0.1:1,"nats://127.0.0.1:2"`, "a quote"},
@@ -116,7 +116,7 @@ func TestSettings_TellTheCause(t *testing.T) {
 		} {
 			t.Setenv("NATS_URL", "nats://127.0.0.1:1")
 			r := runWithEnv(t, map[string]string{c.variable: c.value}, "call", "declare.list")
-			if r.Code != cli.Usage || !strings.HasPrefix(r.Err, "muster: "+c.variable+" ") || !strings.Contains(r.Err, c.says) {
+			if r.Code != cli.Usage || !strings.HasPrefix(r.Err, "muster: "+c.variable+" ") || !strings.Contains(r.Err, c.wantErr) {
 				t.Errorf("%s=%s: exit %d and %q", c.variable, c.value, r.Code, r.Err)
 			}
 		}
@@ -136,7 +136,7 @@ func TestSettings_TellTheCause(t *testing.T) {
 
 // An empty flag counts as unset, because scripts pass on variables that may be unset. The output
 // mentions the empty flag in case it was a mistake.
-func TestSettings_EmptyFlagsCountAsNotGiven(t *testing.T) {
+func TestSettings_EmptyFlagsCountAsUnset(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		t.Setenv("NATS_URL", "tcp://"+strings.TrimPrefix(natstest.Start(t).URL(), "nats://"))
 		for args, code := range map[string]int{

@@ -28,9 +28,9 @@ var (
 )
 
 // Named returns a function that replaces the public user keys in a text with user names. It looks
-// for names in accounts.conf files first and then in NATS contexts (the nats CLI's saved connection
-// settings), in the directories listed by [dial.Flags.Dirs]. The files are read once, and only when a text
-// contains a key. Unknown keys are left unchanged.
+// for names in accounts.conf files first and then in NATS contexts, in the directories listed by
+// [dial.Flags.Dirs]. The files are read once, and only when a text contains a key. Unknown keys are
+// left unchanged.
 func (c Flags) Named() func(text string) string {
 	dirs := sync.OnceValue(dial.Flags(c).Dirs)
 	accounts := sync.OnceValue(func() map[string]string { return namesFromAccounts(dirs()) })

@@ -1,5 +1,4 @@
-// Package edge implements the commands that run on managed machines. Start with [Hive], for a host
-// that runs workloads, and [Sled], for a server in a rack.
+// Package edge implements the commands that run on managed machines. Start with [Hive] and [Sled].
 package edge
 
 import (
@@ -24,9 +23,8 @@ import (
 	"muster/wire"
 )
 
-// Hive is the command `muster hive`. A hive is a managed host. It watches its declaration (the
-// desired state of its workloads, which are called agents), reconciles the agents with it, and
-// reports their actual state.
+// Hive is the command `muster hive`. It watches the hive's declaration, reconciles the agents with
+// it, and reports their actual state.
 type Hive struct {
 	connection.Flags
 	Enrol enrol.Flags `embed:""`
@@ -37,7 +35,7 @@ type Hive struct {
 }
 
 // hiveFlags configure how a hive manages its agents. `muster hive` shares them with `muster sled
-// --hive`, which runs a hive inside the daemon of a rack server.
+// --hive`, which runs a hive inside a sled's daemon.
 type hiveFlags struct {
 	Runs         bool           `name:"run" help:"Run each agent as a process on this host, according to its config: command, env, dir, check, service. Requires --store. Anyone who may change this hive's declaration can then run any command on this host."`
 	OnChange     string         `placeholder:"CMD" help:"Shell command that reconciles one agent with its declared state. It gets MUSTER_HIVE, MUSTER_AGENT and MUSTER_STATE in its environment, and the config on standard input. It runs for every agent when the hive starts, and then for each agent that changes. A failed command is retried with a backoff of up to 30s. Without this flag or --run, nothing is run, and an agent whose config has a command reports an error."`
@@ -78,8 +76,7 @@ func validHost(host string) bool {
 }
 
 // openHive opens a hive, which the caller must run and close. f must have passed validate. store is
-// the value of --store, and bus is the NATS connection. out receives the output of the shell
-// commands that the hive runs.
+// the value of --store. out receives the output of the shell commands that the hive runs.
 func (f hiveFlags) openHive(name, store string, bus *runtime.Bus, log *slog.Logger, out io.Writer) (*hive.Hive, error) {
 	c := hive.Config{
 		Name: name, OnChange: f.OnChange, Check: f.Check, Store: store, Run: f.Runs, OfflineStart: f.OfflineStart,

@@ -25,9 +25,7 @@ import (
 	"muster/wire"
 )
 
-// Sled holds the commands `muster sled` and `muster sled unlock`. A sled is a server in a rack. The
-// rack's sleds form a trust quorum: each stores one share of the rack's secret, and a threshold
-// number of shares recovers it.
+// Sled holds the commands `muster sled` and `muster sled unlock`.
 type Sled struct {
 	Run    sledRun    `cmd:"" default:"withargs" hidden:"" help:"Run on a sled: store its share of the rack's secret, start its agent and apply its network config (the default for muster sled)."`
 	Unlock sledUnlock `cmd:"" help:"Prove that the sleds can recover the rack's secret, by collecting a threshold of their shares. Prints the secret's fingerprint, never the secret."`
@@ -40,8 +38,8 @@ type sledFlags struct {
 	Store  string `required:"" placeholder:"DIR" help:"Directory for the sled's key, shares and network config. These are secrets, so the directory is created with access for its owner only."`
 }
 
-// identify returns the part and serial number of the sled's main board, and its enrolled user or
-// nil. It makes conn connect as that user. hive is the value of --hive.
+// identify returns the sled's baseboard, and its enrolled user or nil. It makes conn connect as
+// that user. hive is the value of --hive.
 func (c sledFlags) identify(ctx context.Context, conn *connection.Flags, f *enrol.Flags, hive string, std cli.Streams) (b wire.Baseboard, id *enrol.Identity, err error) {
 	b = wire.Baseboard{PartNumber: c.Part, SerialNumber: c.Serial}
 	switch {
@@ -64,10 +62,9 @@ func (c sledFlags) identify(ctx context.Context, conn *connection.Flags, f *enro
 }
 
 // sledRun is the command `muster sled`, the daemon that runs on each sled. When the control plane
-// sends the sled a start request, as it does while the rack joins the cluster, the daemon runs the
+// sends the sled a start request, as it does while the rack joins the fleet, the daemon runs the
 // --on-start command to launch the sled's agent (its management software). It then runs the
-// --on-network command for each generation (version) of the rack's network config. A trial config
-// is rolled back unless an operator confirms it in time.
+// --on-network command for each generation of the rack's network config.
 type sledRun struct {
 	connection.Flags
 	Enrol enrol.Flags `embed:""`
@@ -77,7 +74,7 @@ type sledRun struct {
 	OnLeave   string      `placeholder:"CMD" help:"Shell command to run when the sled has left its rack, because it was removed or the rack was reset. It gets the variables that --on-start got. If it fails it is retried, and the sled cannot start in another rack until it succeeds."`
 	Slot      *int        `placeholder:"N" help:"Position of this sled in its rack, for rack files that select sleds by slot."`
 	Hive      *string     `placeholder:"HIVE" help:"Also run the hive with this name, with its store in DIR/hive and the flags of muster hive. Once the sled has started, the hive has the labels rack, part and serial."`
-	hiveFlags             // the flags of `muster hive`, for --hive
+	hiveFlags             // for --hive
 	HTTP      cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default: disabled)."`
 }
 
@@ -119,7 +116,7 @@ func (c sledRun) Run(ctx context.Context, std cli.Streams) (err error) {
 	}
 	defer stopHive()
 	if c.HTTP != "" {
-		fns := []runtime.Function{s.Function()} // the sled's NATS micro service
+		fns := []runtime.Function{s.Function()}
 		h, err := listenHTTP(c.HTTP, reg, std.Out, func(ctx context.Context) []runtime.Check {
 			return append(bus.Checks(ctx, fns), hiveChecks(ctx)...)
 		})
@@ -144,12 +141,12 @@ func (c sledRun) validateFlags() error {
 	return c.validate(c.Store) // checks the hiveFlags
 }
 
-// startHive starts the hive (the daemon that runs workloads on a host) if --hive is set. It returns
-// a func for the hive's readiness checks, and one that stops the hive and waits for it.
+// startHive starts the hive if --hive is set. It returns a func for the hive's readiness checks,
+// and one that stops the hive and waits for it.
 //
 // The hive gets its own NATS connection, with a hive's inbox prefix. Other sleds may publish to
 // this sled's inboxes. If the hive shared the sled's connection, they could therefore forge the
-// reply from which the hive reads its desired state.
+// reply from which the hive reads its declaration.
 func (c sledRun) startHive(ctx context.Context, log *slog.Logger, std cli.Streams) (checks func(context.Context) []runtime.Check, stop func(), err error) {
 	if c.Hive == nil {
 		return func(context.Context) []runtime.Check { return nil }, func() {}, nil
@@ -193,9 +190,8 @@ func (c sledRun) startHive(ctx context.Context, log *slog.Logger, std cli.Stream
 const sledCloseTimeout = 2 * time.Second
 
 // sledUnlock is the command `muster sled unlock`. It recovers the rack's secret to prove that this
-// is possible. Each epoch (version of the trust quorum's membership) has its own secret, which also
-// decrypts ("opens") the secrets of earlier epochs. The command prints a fingerprint of each
-// secret.
+// is possible. Each epoch has its own secret, which also decrypts the secrets of earlier epochs.
+// The command prints a fingerprint of each secret.
 type sledUnlock struct {
 	connection.Flags
 	sledFlags
@@ -221,7 +217,7 @@ func (c sledUnlock) Run(ctx context.Context, std cli.Streams) (err error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return cli.Exit(cli.Usage, fmt.Errorf("--store contains no sled state; pass the directory that muster sled uses: %w", err))
-	case errors.Is(err, sled.ErrNotCommitted): // this sled has no share of a committed (fully established) epoch
+	case errors.Is(err, sled.ErrNotCommitted): // this sled has no share of a committed epoch
 		return cli.Exit(cli.Conflict, err)
 	case err != nil && unlockCtx.Err() != nil:
 		return cli.Exit(cli.Unavailable, err)

@@ -11,10 +11,9 @@ const (
 	deadListCommand = "muster dead list"
 )
 
-// deadTriggers builds the "dead triggers" section of the summary that `muster status` shows. A
-// trigger is an asynchronous request; one that fails permanently is moved to a dead-letter stream.
-// The section uses only that stream's info (s.deadInfo, or s.deadErr if fetching it failed),
-// because only NATS users with Muster's role "dead" may read the messages.
+// deadTriggers builds the "dead triggers" section of the summary. The section uses only the
+// dead-letter stream's info, because only NATS users with Muster's role "dead" may read the
+// messages.
 func (s *survey) deadTriggers() (sum spec.Summary, err error) {
 	if s.deadErr != nil {
 		return sum, s.deadErr
@@ -23,8 +22,7 @@ func (s *survey) deadTriggers() (sum spec.Summary, err error) {
 		return sum, fmt.Errorf("stream %s has no leader", s.deadInfo.Config.Name)
 	}
 	if state := s.deadInfo.State; state.Msgs > 0 {
-		// List only the oldest message, but count all of them. Grade Wrong marks a fault, and More
-		// is the command that shows details.
+		// List only the oldest message, but count all of them.
 		sum.Add(spec.Finding{
 			Name: fmt.Sprint("#", state.FirstSeq), State: "failed", Grade: spec.Faulty, Since: state.FirstTime,
 			Detail: "it failed permanently and is waiting to be replayed", More: deadListCommand,

@@ -18,7 +18,7 @@ import (
 	"muster/wire"
 )
 
-// PollInterval is the poll interval of `muster status --watch` and of the board (the web dashboard).
+// PollInterval is the poll interval of `muster status --watch` and of the board.
 const PollInterval = 2 * time.Second
 
 const (
@@ -33,10 +33,9 @@ var errNotPermitted = errors.New("permission denied for this NATS user; use the 
 // errNotServed reports that an optional function has no replica that this user can reach.
 var errNotServed = errors.New("no replica responds")
 
-// Poller is the status poller. It queries Muster's functions (its NATS services) and their replicas
-// (the processes that serve them) over a dedicated NATS connection. The status has a section for
-// each kind of object, such as NATS servers. Eye retains the last result of each section, to show
-// while that section cannot be refreshed. [Poller.Poll] must not be called concurrently.
+// Poller queries the functions and their replicas over a dedicated NATS connection. It retains the
+// last result of each section, to show while that section cannot be refreshed. [Poller.Poll] must
+// not be called concurrently.
 type Poller struct {
 	nc          *nats.Conn
 	summarizers []func(context.Context) (spec.Summary, error)
@@ -45,8 +44,7 @@ type Poller struct {
 
 	functionNames []string
 	optional      map[string]bool // the functions, and the titles of their sections, that Muster can do without
-	// waits for the survey: the data on replicas and JetStream that a poll fetches once for several
-	// sections
+	// waits for the current poll's survey
 	awaitSurvey       func() *survey
 	recoveredTimeouts atomic.Int64 // requests of the current poll that timed out and then succeeded on a retry
 
@@ -70,72 +68,70 @@ var deniedSubjectPattern = regexp.MustCompile(`Publish to "([^"]+)"`)
 // retryConnect is true, Open succeeds even if NATS is unreachable and keeps trying in the
 // background. An established connection always reconnects.
 func Open(dial func(...nats.Option) (*nats.Conn, error), name string, fns []spec.Function, retryConnect bool) (*Poller, error) {
-	e := &Poller{optional: map[string]bool{}}
+	p := &Poller{optional: map[string]bool{}}
 	var err error
-	e.nc, err = dial(nats.Name(name), nats.RetryOnFailedConnect(retryConnect), nats.MaxReconnects(-1), nats.ReconnectWait(PollInterval/4),
-		nats.IgnoreAuthErrorAbort(), nats.ReconnectBufSize(-1), nats.PingInterval(2*PollInterval), nats.ErrorHandler(e.onAsyncError),
-		nats.DisconnectErrHandler(func(*nats.Conn, error) { e.disconnectedAt.Store(new(time.Now())) }))
+	p.nc, err = dial(nats.Name(name), nats.RetryOnFailedConnect(retryConnect), nats.MaxReconnects(-1), nats.ReconnectWait(PollInterval/4),
+		nats.IgnoreAuthErrorAbort(), nats.ReconnectBufSize(-1), nats.PingInterval(2*PollInterval), nats.ErrorHandler(p.onAsyncError),
+		nats.DisconnectErrHandler(func(*nats.Conn, error) { p.disconnectedAt.Store(new(time.Now())) }))
 	if err != nil {
 		return nil, err
 	}
-	e.addSurveySection(serversTitle, streamReportCommand, (*survey).servers)
-	e.addSurveySection(replicasTitle, replicaListCommand, (*survey).replicas)
+	p.addSurveySection(serversTitle, streamReportCommand, (*survey).servers)
+	p.addSurveySection(replicasTitle, replicaListCommand, (*survey).replicas)
 	for _, fn := range fns {
 		if g := fn.Glance; g != nil {
-			e.functionNames = append(e.functionNames, fn.Name)
-			e.optional[fn.Name], e.optional[g.Title] = g.Optional, g.Optional
+			p.functionNames = append(p.functionNames, fn.Name)
+			p.optional[fn.Name], p.optional[g.Title] = g.Optional, g.Optional
 			if g.Look == nil {
 				continue
 			}
-			e.addSection(g.Title, g.More, func(ctx context.Context) (spec.Summary, error) {
-				sum, err := g.Look(ctx, e.opCaller(fn.Name))
-				if err != nil && g.Optional && !e.awaitSurvey().isServed(fn.Name) {
+			p.addSection(g.Title, g.More, func(ctx context.Context) (spec.Summary, error) {
+				sum, err := g.Look(ctx, p.opCaller(fn.Name))
+				if err != nil && g.Optional && !p.awaitSurvey().isServed(fn.Name) {
 					return sum, errNotServed
 				}
 				return sum, err
 			})
 		}
 	}
-	// Dead triggers are queued requests that failed permanently and were moved to a dead-letter
-	// stream.
-	e.addSurveySection(deadTitle, deadListCommand, (*survey).deadTriggers)
-	e.addSurveySection(storageTitle, streamReportCommand, (*survey).storage)
-	return e, nil
+	p.addSurveySection(deadTitle, deadListCommand, (*survey).deadTriggers)
+	p.addSurveySection(storageTitle, streamReportCommand, (*survey).storage)
+	return p, nil
 }
 
 // addSection registers a section. listCommand is the shell command that lists all of its items.
-func (e *Poller) addSection(title, listCommand string, summarize func(context.Context) (spec.Summary, error)) {
-	e.sections, e.summarizers = append(e.sections, Section{Title: title, More: listCommand}), append(e.summarizers, summarize)
+func (p *Poller) addSection(title, listCommand string, summarize func(context.Context) (spec.Summary, error)) {
+	p.sections, p.summarizers = append(p.sections, Section{Title: title, More: listCommand}), append(p.summarizers, summarize)
 }
 
 // addSurveySection registers a section that is computed from the survey.
-func (e *Poller) addSurveySection(title, listCommand string, summarize func(*survey) (spec.Summary, error)) {
-	e.addSection(title, listCommand, func(context.Context) (spec.Summary, error) { return summarize(e.awaitSurvey()) })
+func (p *Poller) addSurveySection(title, listCommand string, summarize func(*survey) (spec.Summary, error)) {
+	p.addSection(title, listCommand, func(context.Context) (spec.Summary, error) { return summarize(p.awaitSurvey()) })
 }
 
 // Close closes the NATS connection.
-func (e *Poller) Close() { e.nc.Close() }
+func (p *Poller) Close() { p.nc.Close() }
 
 // Poll polls all sections concurrently and returns the status summary. A section that cannot be
-// refreshed keeps its previous contents and is marked with the reason ([Section.Blind]).
-func (e *Poller) Poll(ctx context.Context) Summary {
+// refreshed keeps its previous contents and is marked with the reason.
+func (p *Poller) Poll(ctx context.Context) Summary {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	start := time.Now()
-	summaries, errs, finishedAt := make([]spec.Summary, len(e.summarizers)), make([]error, len(e.summarizers)), make([]time.Time, len(e.summarizers))
-	outage := e.checkConnection(ctx, start)
+	summaries, errs, finishedAt := make([]spec.Summary, len(p.summarizers)), make([]error, len(p.summarizers)), make([]time.Time, len(p.summarizers))
+	outage := p.checkConnection(ctx, start)
 	if outage == nil {
 		// The summarizers wait on a channel instead of a sync.Once, because a goroutine that is
 		// blocked on a mutex would keep the fake clock of tests from advancing.
 		var wg sync.WaitGroup
 		var result *survey
 		done := make(chan struct{})
-		e.awaitSurvey = func() *survey { <-done; return result }
+		p.awaitSurvey = func() *survey { <-done; return result }
 		wg.Go(func() {
 			defer close(done)
-			result = e.takeSurvey(ctx)
+			result = p.takeSurvey(ctx)
 		})
-		for i, summarize := range e.summarizers {
+		for i, summarize := range p.summarizers {
 			wg.Go(func() {
 				summaries[i], errs[i] = summarize(ctx)
 				finishedAt[i] = time.Now()
@@ -144,70 +140,69 @@ func (e *Poller) Poll(ctx context.Context) Summary {
 		wg.Wait()
 		// Check again: if NATS failed during the poll, missing replies do not mean that replicas
 		// are down, so the results are discarded below.
-		outage = e.checkConnection(context.WithoutCancel(ctx), start)
+		outage = p.checkConnection(context.WithoutCancel(ctx), start)
 	}
-	if e.outage = outage; outage == nil {
-		e.disconnectedAt.Store(nil)
+	if p.outage = outage; outage == nil {
+		p.disconnectedAt.Store(nil)
 	}
-	for i, s := range e.sections {
+	for i, s := range p.sections {
 		// A request that timed out and then succeeded on a retry probably first went to a replica
 		// that is connected but frozen. No other check detects such a replica.
-		if s.Title == replicasTitle && e.recoveredTimeouts.Swap(0) > 0 {
+		if s.Title == replicasTitle && p.recoveredTimeouts.Swap(0) > 0 {
 			summaries[i].Findings = append(summaries[i].Findings, unresponsiveFinding)
 		}
 		switch {
 		case outage != nil:
-			e.sections[i] = s.withFailure(*outage)
+			p.sections[i] = s.withFailure(*outage)
 		case errors.Is(errs[i], errNotServed) && len(s.Counts) == 0: // the section of replicas mentions it
-			e.sections[i] = s.withSummary(spec.Summary{}, finishedAt[i])
+			p.sections[i] = s.withSummary(spec.Summary{}, finishedAt[i])
 		case errs[i] != nil:
-			e.sections[i] = s.withFailure(Staleness{start, errs[i].Error()})
+			p.sections[i] = s.withFailure(Staleness{start, errs[i].Error()})
 		default:
-			e.sections[i] = s.withSummary(summaries[i], finishedAt[i])
+			p.sections[i] = s.withSummary(summaries[i], finishedAt[i])
 		}
 	}
-	shown := slices.DeleteFunc(slices.Clone(e.sections), func(s Section) bool {
-		return e.optional[s.Title] && len(s.Counts) == 0 && (s.Blind == nil || outage != nil)
+	shown := slices.DeleteFunc(slices.Clone(p.sections), func(s Section) bool {
+		return p.optional[s.Title] && len(s.Counts) == 0 && (s.Blind == nil || outage != nil)
 	})
-	return newPicture(shown, outage, time.Now())
+	return newSummary(shown, outage, time.Now())
 }
 
 // checkConnection pings the NATS server and returns nil if it responds. Otherwise it returns the
 // reason and the start of the outage. The start is taken from the previous poll if that failed too,
 // or else from the last disconnect, or else it is the argument now.
-func (e *Poller) checkConnection(ctx context.Context, now time.Time) *Staleness {
+func (p *Poller) checkConnection(ctx context.Context, now time.Time) *Staleness {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if e.nc.IsConnected() && e.nc.FlushWithContext(ctx) == nil {
+	if p.nc.IsConnected() && p.nc.FlushWithContext(ctx) == nil {
 		return nil
 	}
 	b := &Staleness{now, "NATS is unreachable"}
-	if errors.Is(e.nc.LastError(), nats.ErrAuthorization) {
+	if errors.Is(p.nc.LastError(), nats.ErrAuthorization) {
 		b.Why = "NATS rejected this user's credentials"
 	}
-	if e.outage != nil {
-		b.Since = e.outage.Since
-	} else if disconnectedAt := e.disconnectedAt.Load(); disconnectedAt != nil {
+	if p.outage != nil {
+		b.Since = p.outage.Since
+	} else if disconnectedAt := p.disconnectedAt.Load(); disconnectedAt != nil {
 		b.Since = *disconnectedAt
 	}
 	return b
 }
 
-// opCaller returns a func that calls operations of the named function. The func makes up to
-// maxAttempts attempts. It retries if there is no reply (wire.ErrSilent), or if the reply is the
-// error DeadlineExceeded or Busy. It counts a success that follows a timeout in
-// e.recoveredTimeouts.
-func (e *Poller) opCaller(function string) spec.AskOp {
+// opCaller returns a func that calls ops of the named function. The func makes up to maxAttempts
+// attempts. It retries if there is no reply (wire.ErrSilent), or if the reply is the error
+// DeadlineExceeded or Busy. It counts a success that follows a timeout in p.recoveredTimeouts.
+func (p *Poller) opCaller(function string) spec.AskOp {
 	return func(ctx context.Context, op string, body, reply any, ids ...string) (err error) {
 		subject := wire.Subject(function, op, ids...)
 		timedOut := false
 		for range maxAttempts {
 			start := time.Now()
-			err = e.attempt(ctx, subject, func(ctx context.Context) error { return ask.Send(ctx, e.nc, subject, nil, body, reply) })
+			err = p.attempt(ctx, subject, func(ctx context.Context) error { return ask.Send(ctx, p.nc, subject, nil, body, reply) })
 			replyErr, isReply := errors.AsType[*wire.Error](err)
 			switch {
 			case err == nil && timedOut:
-				e.recoveredTimeouts.Add(1)
+				p.recoveredTimeouts.Add(1)
 				return nil
 			case errors.Is(err, wire.ErrSilent):
 				// Only the first attempt is a single request, whose loss reveals a frozen replica.
@@ -224,13 +219,13 @@ func (e *Poller) opCaller(function string) spec.AskOp {
 
 // attempt calls send, which must make a request on subject, with a timeout of requestTimeout. If
 // the server denies the request, attempt cancels send and returns errNotPermitted.
-func (e *Poller) attempt(ctx context.Context, subject string, send func(context.Context) error) error {
+func (p *Poller) attempt(ctx context.Context, subject string, send func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	ctx, cancelWithCause := context.WithCancelCause(ctx)
 	req := &request{subject, cancelWithCause}
-	e.inFlight.Store(req, nil)
-	defer e.inFlight.Delete(req)
+	p.inFlight.Store(req, nil)
+	defer p.inFlight.Delete(req)
 	err := send(ctx)
 	if errors.Is(context.Cause(ctx), errNotPermitted) {
 		return errNotPermitted
@@ -240,13 +235,13 @@ func (e *Poller) attempt(ctx context.Context, subject string, send func(context.
 
 // onAsyncError is the connection's error handler. It cancels the requests in flight that a
 // permission violation affects.
-func (e *Poller) onAsyncError(_ *nats.Conn, _ *nats.Subscription, err error) {
+func (p *Poller) onAsyncError(_ *nats.Conn, _ *nats.Subscription, err error) {
 	if !errors.Is(err, nats.ErrPermissionViolation) {
 		return
 	}
 	// Without a match, the subscription to the reply inbox was denied, so no request can succeed.
 	match := deniedSubjectPattern.FindStringSubmatch(err.Error())
-	for key := range e.inFlight.Range {
+	for key := range p.inFlight.Range {
 		if req := key.(*request); match == nil || req.subject == match[1] {
 			req.cancel(errNotPermitted)
 		}

@@ -24,12 +24,8 @@ import (
 // replicas is not known in advance, so only a timeout can end the wait.
 const pingQuietPeriod = 120 * time.Millisecond
 
-// functionReplicas describes the replicas (`muster serve` processes) of one function (a NATS micro
-// service) that replied to a ping. It is the input of the "replicas" section of `muster status`.
-//
-// A section consists of counts and findings (items to show). Each has a Grade: Well is healthy,
-// UnderWay is informational, and Wrong is a fault. A finding's More is the command that shows
-// details.
+// functionReplicas describes the replicas of one function that replied to a ping. It is the input
+// of the "replicas" section of `muster status`.
 type functionReplicas struct {
 	function string
 	optional bool            // see [spec.StatusSection.Optional]
@@ -93,13 +89,13 @@ func (s *survey) replicas() (spec.Summary, error) {
 	return sum, s.pingErr
 }
 
-// ping pings all replicas of replicas.function on the connection of the status poller e, and
-// records their replies in the maps of replicas. It is not an error if none replies.
-func (e *Poller) ping(ctx context.Context, replicas functionReplicas) error {
-	sub, err := e.nc.SubscribeSync(e.nc.NewInbox())
+// ping pings all replicas of replicas.function, and records their replies in the maps of replicas.
+// It is not an error if none replies.
+func (p *Poller) ping(ctx context.Context, replicas functionReplicas) error {
+	sub, err := p.nc.SubscribeSync(p.nc.NewInbox())
 	if err == nil {
 		defer sub.Unsubscribe() //nolint:errcheck // fails only if the connection, and so the subscription, is closed
-		err = e.nc.PublishRequest(wire.Ping(replicas.function), sub.Subject, nil)
+		err = p.nc.PublishRequest(wire.Ping(replicas.function), sub.Subject, nil)
 	}
 	for wait := requestTimeout; err == nil; wait = pingQuietPeriod {
 		waitCtx, cancel := context.WithTimeout(ctx, wait)

@@ -12,15 +12,15 @@ import (
 
 // This file builds the "NATS servers" section of the status summary. The state of each server is
 // inferred from the Raft state of the JetStream streams that it replicates. That state comes from
-// the health reports of the replicas (Muster server processes), and from this process's own request
-// for the info of the dead-letter stream. survey.deadErr is the error of that request.
+// the health reports of the replicas, and from this process's own request for the info of the
+// dead-letter stream.
 
 const (
 	serversTitle        = "NATS servers"
 	streamReportCommand = "nats stream report"
 )
 
-// States of findings (the items that a section lists) that affect the summary's headline.
+// States of findings that affect the summary's headline.
 const (
 	stateNoQuorum    = "no quorum"
 	stateUnavailable = "unavailable"
@@ -28,9 +28,8 @@ const (
 	stateUnchecked   = "not checked" // a check was skipped because an upgrade step or setting is missing; not a fault
 )
 
-// servers builds the section from the survey, the data that one poll collected. It covers only the
-// servers that hold a copy of one of Muster's streams. A finding is graded Well (healthy), UnderWay
-// (informational) or Wrong (a fault), and More is the command that shows its details.
+// servers builds the section from the survey. It covers only the servers that hold a copy of one of
+// Muster's streams.
 func (s *survey) servers() (sum spec.Summary, err error) {
 	streams := s.streams()
 	if len(streams) == 0 && errors.Is(s.deadErr, errNotPermitted) {
@@ -115,8 +114,8 @@ func (s Section) outageHeadline() string {
 	return ""
 }
 
-// hasFinding reports whether the section's last refresh succeeded (Blind is nil) and it has a
-// finding in the given state.
+// hasFinding reports whether the section's last refresh succeeded and it has a finding in the given
+// state.
 func (s Section) hasFinding(state string) bool {
 	return s.Blind == nil && slices.ContainsFunc(s.Findings, func(f spec.Finding) bool { return f.State == state })
 }

@@ -15,12 +15,9 @@ import (
 const storageTitle = "storage"
 
 // storage builds the "storage" section of the status summary, which compares JetStream's usage with
-// its limits (quotas), after the nodes' disks. The figures come from s.reports, the health reports of the replicas (`muster
-// serve` processes). The section shows usage in whole percentages instead of bytes, so that the
-// live views (`muster status --watch` and the web dashboard) do not change with every write.
-//
-// Each finding is graded Well (healthy), UnderWay (informational) or Wrong (a fault). Its More
-// field is a command that shows details.
+// its limits (quotas), after the nodes' disks. The figures come from s.reports, the health reports
+// of the replicas. The section shows usage in whole percentages instead of bytes, so that the live
+// views (`muster status --watch` and the board) do not change with every write.
 func (s *survey) storage() (sum spec.Summary, err error) {
 	if advice := s.pendingUpgrade(); advice != "" { // all replicas are too old to send health reports
 		sum.Add(spec.Finding{Name: "JetStream", State: stateUnchecked, Grade: spec.InProgress, Detail: advice, More: streamReportCommand})
@@ -40,7 +37,7 @@ func (s *survey) storage() (sum spec.Summary, err error) {
 	}
 	for _, q := range quotas {
 		f := spec.Finding{Name: q.Scope, Grade: spec.Healthy, More: streamReportCommand}
-		usage := fmt.Sprintf("%d%% of %s", int(100*q.Share()), health.FormatBytes(q.Limit)) // Share is the fraction used
+		usage := fmt.Sprintf("%d%% of %s", int(100*q.Share()), health.FormatBytes(q.Limit))
 		switch {
 		case q.NearlyFull():
 			f.State, f.Grade = "nearly full", spec.Faulty

@@ -1,11 +1,9 @@
-// Package glance builds the status summary that `muster status` and the board (the web dashboard)
-// display. Start with [Open], then [Poller.Poll], which returns the summary as a [Summary].
+// Package glance builds the status summary that `muster status` and the board display. Start with
+// [Open], then [Poller.Poll], which returns a [Summary].
 //
-// Each of Muster's functions (its NATS services) defines its own section in a [spec.StatusSection]. This
-// package adds sections for the NATS servers, the replicas (processes that serve the functions),
-// dead-lettered triggers (asynchronous requests that failed permanently) and storage. A section
-// that cannot be refreshed keeps its last contents, is graded [Unknown], and records when the
-// failure began.
+// Each of Muster's functions defines its own section in a [spec.StatusSection]. This package adds
+// sections for the NATS servers, the replicas, dead letters and storage. A section that cannot be
+// refreshed keeps its last contents, is graded [Unknown], and records when the failure began.
 package glance
 
 import (
@@ -20,8 +18,8 @@ import (
 	"muster/wire"
 )
 
-// Unknown is the grade (severity) of a section that could not be refreshed. The other grades are
-// spec.Healthy (healthy), spec.InProgress (informational) and spec.Faulty (needs attention).
+// Unknown is the grade of a section that could not be refreshed. Package spec defines the other
+// grades.
 const Unknown spec.Grade = "unknown"
 
 // Summary is the status summary at one point in time, and the output of `muster status -o json`.
@@ -122,8 +120,8 @@ func (s Section) Omitted(shown int) int {
 	return max(n, len(s.Findings)) - shown
 }
 
-// Trouble formats the counts that need attention for display, such as "2 out of sync, 1 silent"
-// (not reporting). It returns "" if there are none or the section is out of date.
+// Trouble formats the counts that need attention for display, such as "2 out of sync, 1 silent". It
+// returns "" if there are none or the section is out of date.
 func (s Section) Trouble() string {
 	var parts []string
 	for _, c := range s.Counts {
@@ -137,7 +135,7 @@ func (s Section) Trouble() string {
 // StateLabel returns the display text for the state of a count or finding. JSON output uses the
 // state itself.
 func StateLabel(state string) string {
-	if state == wire.HiveOff { // a managed host whose report differs from its desired state
+	if state == wire.HiveOff {
 		return "out of sync"
 	}
 	return state
@@ -156,9 +154,9 @@ func (s Section) causeRank() int {
 	return len(causesFirst)
 }
 
-// newPicture returns a Picture with a copy of sections, sorted worst first. outage is nil unless
+// newSummary returns a Summary with a copy of sections, sorted worst first. outage is nil unless
 // NATS is unreachable.
-func newPicture(sections []Section, outage *Staleness, now time.Time) Summary {
+func newSummary(sections []Section, outage *Staleness, now time.Time) Summary {
 	sections = slices.Clone(sections)
 	slices.SortStableFunc(sections, func(a, b Section) int {
 		return cmp.Or(compareGrades(a.Grade, b.Grade), compareGrades(a.lastKnownGrade(), b.lastKnownGrade()), cmp.Compare(a.causeRank(), b.causeRank()))

@@ -9,17 +9,17 @@ import (
 	"muster/runtime/spec"
 )
 
-func TestSection_AnswersOfDifferentAges(t *testing.T) {
+func TestSection_OlderReplyKeepsNewerContents(t *testing.T) {
 	at := func(s int64) time.Time { return time.Unix(s, 0) }
 	answer := func(grade spec.Grade, age time.Duration) spec.Summary {
 		return spec.Summary{Counts: []spec.Count{{N: 0, Grade: spec.Faulty}, {N: 1, Grade: grade}}, Age: age * time.Second, Stale: age > 3}
 	}
 	s := Section{Title: "hives"}.withSummary(answer(spec.Faulty, 1), at(101)).withSummary(answer(spec.Healthy, 60), at(103)).withFailure(Staleness{at(105), "away"})
 	if s.Grade != Unknown || s.lastKnownGrade() != spec.Faulty || s.AsOf != at(100) || s.Blind.Since != at(100) {
-		t.Errorf("after an older answer, and none: %+v", s)
+		t.Errorf("after an older reply and a failed refresh: %+v", s)
 	}
-	if p := newPicture([]Section{{Grade: spec.Healthy}, s}, nil, at(105)); p.Healthy() || p.Headline() != "Cannot check hives" {
-		t.Errorf("it says %q", p.Headline())
+	if p := newSummary([]Section{{Grade: spec.Healthy}, s}, nil, at(105)); p.Healthy() || p.Headline() != "Cannot check hives" {
+		t.Errorf("the headline is %q", p.Headline())
 	}
 	if s = s.withSummary(answer(spec.Healthy, 0), at(107)); s.Grade != spec.Healthy || s.Blind != nil {
 		t.Errorf("after a fresh one: %+v", s)

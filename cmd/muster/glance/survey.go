@@ -17,10 +17,8 @@ import (
 	"muster/wire"
 )
 
-// survey is the data that one poll of the status poller, [Poller], collects from JetStream and from
-// the replicas, the processes that serve Muster's functions (its NATS services). The status
-// summary's sections for NATS servers, replicas, dead letters (asynchronous requests that failed
-// permanently) and storage are all computed from it.
+// survey is the data that one poll collects from JetStream and from the replicas. The summary's
+// sections for NATS servers, replicas, dead letters and storage are all computed from it.
 type survey struct {
 	functions []functionReplicas // the ping replies for each function
 	pingErr   error
@@ -46,20 +44,20 @@ var errReportUnsupported = errors.New("a NATS user predates this release: run mu
 
 // takeSurvey pings every function and then requests a health report from each replica that replied
 // and is new enough to serve one. It fetches the dead-letter stream's info concurrently. Each
-// request goes through e.attempt, which adds a timeout and turns a permission denial into
+// request goes through p.attempt, which adds a timeout and turns a permission denial into
 // errNotPermitted.
-func (e *Poller) takeSurvey(ctx context.Context) *survey {
-	s := &survey{functions: make([]functionReplicas, len(e.functionNames))}
+func (p *Poller) takeSurvey(ctx context.Context) *survey {
+	s := &survey{functions: make([]functionReplicas, len(p.functionNames))}
 	var requests sync.WaitGroup
 	defer requests.Wait()
-	requests.Go(func() { s.deadInfo, s.deadErr = e.fetchDeadStreamInfo(ctx) })
+	requests.Go(func() { s.deadInfo, s.deadErr = p.fetchDeadStreamInfo(ctx) })
 
 	var pings errgroup.Group
-	for i, name := range e.functionNames {
-		s.functions[i] = functionReplicas{function: name, optional: e.optional[name], versions: map[string]int{}, older: map[string]int{}, ids: map[string]bool{}}
+	for i, name := range p.functionNames {
+		s.functions[i] = functionReplicas{function: name, optional: p.optional[name], versions: map[string]int{}, older: map[string]int{}, ids: map[string]bool{}}
 		pings.Go(func() error {
-			err := e.attempt(ctx, wire.Ping(name), func(ctx context.Context) error { return e.ping(ctx, s.functions[i]) })
-			if e.optional[name] && errors.Is(err, errNotPermitted) { // the NATS user predates the function
+			err := p.attempt(ctx, wire.Ping(name), func(ctx context.Context) error { return p.ping(ctx, s.functions[i]) })
+			if p.optional[name] && errors.Is(err, errNotPermitted) { // the NATS user predates the function
 				s.functions[i].denied = true
 				return nil
 			}
@@ -74,7 +72,7 @@ func (e *Poller) takeSurvey(ctx context.Context) *survey {
 	}
 	s.reports = make([]replicaReport, len(ids))
 	for i, id := range slices.Sorted(maps.Keys(ids)) {
-		requests.Go(func() { s.reports[i] = e.fetchReport(ctx, id) })
+		requests.Go(func() { s.reports[i] = p.fetchReport(ctx, id) })
 	}
 	return s
 }
@@ -85,9 +83,9 @@ func (s *survey) isServed(function string) bool {
 }
 
 // fetchReport requests the health report of the replica with the given ID.
-func (e *Poller) fetchReport(ctx context.Context, id string) replicaReport {
+func (p *Poller) fetchReport(ctx context.Context, id string) replicaReport {
 	r, subject, start := replicaReport{id: id}, wire.ReplicaHealth(id), time.Now()
-	r.err = e.attempt(ctx, subject, func(ctx context.Context) error { return ask.Send(ctx, e.nc, subject, nil, nil, &r.Report) })
+	r.err = p.attempt(ctx, subject, func(ctx context.Context) error { return ask.Send(ctx, p.nc, subject, nil, nil, &r.Report) })
 	// wire.ErrSilent covers both a timeout and "no responders", so the elapsed time tells them
 	// apart. The replica has just replied to a ping, so "no responders" means that it was not
 	// allowed to subscribe to its health subject.
@@ -98,12 +96,12 @@ func (e *Poller) fetchReport(ctx context.Context, id string) replicaReport {
 	return r
 }
 
-func (e *Poller) fetchDeadStreamInfo(ctx context.Context) (info *jetstream.StreamInfo, err error) {
-	js, err := jetstream.New(e.nc)
+func (p *Poller) fetchDeadStreamInfo(ctx context.Context) (info *jetstream.StreamInfo, err error) {
+	js, err := jetstream.New(p.nc)
 	if err != nil {
 		return nil, fmt.Errorf("set up JetStream: %w", err)
 	}
-	err = e.attempt(ctx, wire.APIStreamInfo(wire.StreamDead), func(ctx context.Context) error {
+	err = p.attempt(ctx, wire.APIStreamInfo(wire.StreamDead), func(ctx context.Context) error {
 		stream, err := js.Stream(ctx, wire.StreamDead)
 		if err != nil {
 			return fmt.Errorf("inspect stream %s: %w", wire.StreamDead, err)
@@ -134,7 +132,6 @@ func (s *survey) pendingUpgrade() string {
 		return ""
 	case len(s.reports) > 0:
 		return errReportUnsupported.Error()
-	// fn.older counts the replicas of older releases.
 	case slices.ContainsFunc(s.functions, func(fn functionReplicas) bool { return len(fn.older) > 0 }):
 		return "the replicas predate this release: upgrade them"
 	}

@@ -33,7 +33,7 @@ func healthySurvey() *survey {
 	}
 }
 
-func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
+func TestSurvey_HealthyNeedsEvidence(t *testing.T) {
 	const partly = "All is well, as far as it could be checked"
 	kill := func(s *survey, peer int) { s.deadInfo.Cluster.Replicas[peer].Active = time.Minute }
 	serverVersion := func(s *survey, v string) { s.deadInfo.Config.Metadata = map[string]string{health.VersionKey: v} }
@@ -92,17 +92,17 @@ func TestSurvey_AllIsWellNeedsEvidence(t *testing.T) {
 			}
 			return Section{Title: title}.withSummary(sum, time.Now())
 		}
-		p := newPicture([]Section{section(serversTitle, s.servers), section(replicasTitle, s.replicas), section(storageTitle, s.storage)}, nil, time.Now())
+		p := newSummary([]Section{section(serversTitle, s.servers), section(replicasTitle, s.replicas), section(storageTitle, s.storage)}, nil, time.Now())
 		if p.Headline() != c.headline || p.Healthy() != strings.HasPrefix(c.headline, "All is well") || !strings.Contains(fmt.Sprint(p), c.shows) {
 			t.Errorf("want %q with %q, got %q: %v", c.headline, c.shows, p.Headline(), p)
 		}
 	}
 }
 
-func TestLook_ARetryDoesNotHideAFrozenReplica(t *testing.T) {
+func TestPoll_ARetryDoesNotHideAFrozenReplica(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
-		eye, err := Open(link.URL(url), "test", []spec.Function{{Name: "own", Glance: &spec.StatusSection{
+		poller, err := Open(link.URL(url), "test", []spec.Function{{Name: "own", Glance: &spec.StatusSection{
 			Title: "things",
 			Look: func(ctx context.Context, ask spec.AskOp) (spec.Summary, error) {
 				return spec.Summary{}, ask(ctx, "list", nil, nil)
@@ -111,9 +111,9 @@ func TestLook_ARetryDoesNotHideAFrozenReplica(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer eye.Close()
+		defer poller.Close()
 		var requests atomic.Int64
-		if _, err := eye.nc.Subscribe(wire.Subject("own", "list"), func(m *nats.Msg) {
+		if _, err := poller.nc.Subscribe(wire.Subject("own", "list"), func(m *nats.Msg) {
 			if requests.Add(1)%2 == 0 {
 				_ = m.Respond([]byte("{}"))
 			}
@@ -121,7 +121,7 @@ func TestLook_ARetryDoesNotHideAFrozenReplica(t *testing.T) {
 			t.Fatal(err)
 		}
 		natstest.Eventually(t, time.Minute, "the timeout to be reported", func() bool {
-			return strings.Contains(fmt.Sprint(eye.Poll(t.Context())), unresponsiveFinding.Detail)
+			return strings.Contains(fmt.Sprint(poller.Poll(t.Context())), unresponsiveFinding.Detail)
 		})
 	})
 }

@@ -148,9 +148,9 @@ func (p *partialCommand) argumentCandidates(ctx context.Context, word string) []
 	if len(positional) == 0 {
 		return nil
 	}
-	// --hives and --select each pick many hives (hosts), and the user then omits the positional
-	// hive argument. Insert the first name in --hives ("" with --select) in its place, so that the
-	// later arguments keep their positions and their completions are looked up on that hive.
+	// --hives and --select each pick many hives, and the user then omits the positional hive
+	// argument. Insert the first name in --hives ("" with --select) in its place, so that the later
+	// arguments keep their positions and their completions are looked up on that hive.
 	if hives := p.flagValues["hives"]; positional[0].Name == "hive" && hives+p.flagValues["select"] != "" {
 		first, _, _ := strings.Cut(hives, ",")
 		p.args = slices.Insert(p.args, 0, first)

@@ -22,9 +22,9 @@ import (
 const lookupTimeout = 2 * time.Second
 
 // lookupNames queries Muster for the existing names of one kind of object, such as "hive" or
-// "rack", for shell completion. It searches the functions (Muster's NATS services) for the op (API
-// operation) that lists that kind. op.IDs are the names that the op's subject needs, such as the
-// hive whose agents to list; their values come from the arguments typed so far.
+// "rack", for shell completion. It searches the functions for the op that lists that kind. op.IDs
+// are the names that the op's subject needs, such as the hive whose agents to list; their values
+// come from the arguments typed so far.
 //
 // The result contains every name that starts with prefix, and may contain others. After an error or
 // a timeout it is nil, never partial: the shell inserts the prefix that all results share, which

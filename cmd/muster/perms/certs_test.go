@@ -38,7 +38,7 @@ func TestCerts_RenewedForTheSameHosts(t *testing.T) {
 	certs()
 	good("server", "n1.example.org", "10.0.0.1", "fd00::1")
 	if after := clitest.Files(t, dir); after["server.crt"] == before["server.crt"] || after["ca.crt"] != before["ca.crt"] || after["ca.key"] != before["ca.key"] {
-		t.Error("want a new certificate by the same authority")
+		t.Error("want a new certificate from the same CA")
 	}
 	certs("--name", "other")
 	good("other", "localhost", "127.0.0.1", "::1")
@@ -47,7 +47,7 @@ func TestCerts_RenewedForTheSameHosts(t *testing.T) {
 }
 
 // If only one of the CA's two files exists, the command fails instead of creating a new CA.
-func TestCerts_AuthorityStays(t *testing.T) {
+func TestCerts_IncompleteCAIsNotReplaced(t *testing.T) {
 	for _, lost := range []string{"ca.crt", "ca.key"} {
 		dir := t.TempDir()
 		if r := muster.Run("certs", dir); r.Code != cli.OK {

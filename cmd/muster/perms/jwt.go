@@ -39,7 +39,7 @@ type scope struct {
 
 // scopeOf returns the scope whose key signs r's user. Each function has its own scope. For other
 // roles, the users of a kind share a template into which the server substitutes the user's name.
-// The backend kind has two templates: for a whole service, and for one of its backends (instances).
+// The backend kind has two templates: for a whole service, and for one of its backends.
 func scopeOf(r role.Role) scope {
 	if r.Kind == role.Function {
 		return scope{r.User(), r.Account(), r.Permissions()}
@@ -52,7 +52,7 @@ func scopeOf(r role.Role) scope {
 	}
 	placeholder := role.Role{Kind: r.Kind, Names: []string{"$1"}}
 	if r.Kind == role.Sled {
-		placeholder.Names = []string{"$1", "$2"} // a sled (rack server); its JWT is named PART.SERIAL
+		placeholder.Names = []string{"$1", "$2"} // a sled's JWT is named PART.SERIAL
 	}
 	return templateScope(placeholder)
 }

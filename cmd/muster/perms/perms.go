@@ -1,7 +1,7 @@
 // Package perms generates the users, permissions and TLS certificates for Muster's NATS servers.
 // Start with [Command], which creates users. Each user has a role, and the role's permissions are
-// derived from the definitions of the functions (Muster's NATS services) that the user serves or
-// calls. [Certs] creates server certificates.
+// derived from the definitions of the functions that the user serves or calls. [Certs] creates
+// server certificates.
 //
 // Running the command again never locks out an existing user, even if the user's private key has
 // been moved to another machine. The accounts.conf file that servers read contains no secrets.
@@ -29,8 +29,6 @@ import (
 // configuration, and "jwt" uses NATS operator mode, in which the servers accept any user signed by
 // a trusted key.
 type Command struct {
-	// Among the roles, trigger publishes queued requests, dead reads those that failed permanently,
-	// hive is a managed host, and sled is one server of a rack.
 	Role   []string `placeholder:"ROLE" sep:"none" help:"Role of a user to create; repeatable. One of function:NAME (function:all to serve all built-in functions), operator, trigger, reader, dead, admin (add a name for more users, as in operator:alice), backend:SERVICE (backend:SERVICE:NAME for a single backend), listener:NAME, hive:NAME, sled:PART:SERIAL. Defaults to the existing users in --out, or on the first run to function:all, operator, trigger and reader."`
 	Sends  []string `placeholder:"FUNCTION.OP" help:"Ops of other functions to which the custom function in --role may send. Naming its role again replaces its --sends and --events."`
 	Events []string `placeholder:"KIND" help:"Events to which the custom function in --role may react: hive, rack, service, or another function's name."`
@@ -167,8 +165,8 @@ func (c Command) readAccountsConf() (string, error) {
 	return string(conf), nil
 }
 
-// writeContext writes the NATS context (connection profile) for r's user. s names the user's key or
-// credentials file; writeContext adds the servers, the CA and the user's inbox prefix.
+// writeContext writes the NATS context for r's user. s names the user's key or credentials file;
+// writeContext adds the servers, the CA and the user's inbox prefix.
 func (c Command) writeContext(r role.Role, s natscontext.Settings) error {
 	contextFile := filepath.Join(c.Out, r.User()+".json")
 	if c.URL == "" {

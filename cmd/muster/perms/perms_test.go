@@ -23,7 +23,7 @@ import (
 
 // Invalid roles are rejected, including names that could inject text into a configuration file or
 // subject.
-func TestPerms_NamesThatBreakOut(t *testing.T) {
+func TestPerms_RejectsInvalidRoles(t *testing.T) {
 	for _, role := range []string{
 		"", "nobody", "hive", "hive:", "hive:h1:h2", "hive:*", "hive:>", "hive:h1.h2", `hive:h"1`, "hive:h1\n", "hive:h1 x", "hive:{{name()}}", "hive:$PATH",
 		"hive:_req", "sled", "sled:P", "sled:P:S:H:T", "sled:P:S:*", "sled:P:*", "sled:*:S", "sled::S", "function", "function:", "function:status", "function:No_thing", "function:>",
@@ -35,14 +35,14 @@ func TestPerms_NamesThatBreakOut(t *testing.T) {
 				t.Errorf("role %q as %s: exit %d, %s", role, format, r.Code, r.Out)
 			}
 			if _, err := os.Stat(dir); err == nil {
-				t.Errorf("role %q as %s left something behind", role, format)
+				t.Errorf("role %q as %s left files behind", role, format)
 			}
 		}
 	}
 }
 
 // Later runs reuse the servers and CA of the existing contexts, unless --url is given.
-func TestPerms_ServersAreSaidOnce(t *testing.T) {
+func TestPerms_RerunReusesServersAndCA(t *testing.T) {
 	for _, format := range []string{"conf", "jwt"} {
 		dir := filepath.Join(t.TempDir(), "users")
 		perms := func(args ...string) {
@@ -55,7 +55,7 @@ func TestPerms_ServersAreSaidOnce(t *testing.T) {
 			t.Helper()
 			var s struct{ URL, CA string }
 			if err := json.Unmarshal([]byte(clitest.Files(t, dir)[user+".json"]), &s); err != nil || s.URL != url || s.CA != ca {
-				t.Errorf("%s: the context of %s says %+v, %v", format, user, s, err)
+				t.Errorf("%s: the context of %s is %+v, %v", format, user, s, err)
 			}
 		}
 		perms("--role", "operator")
@@ -72,7 +72,7 @@ func TestPerms_ServersAreSaidOnce(t *testing.T) {
 
 // Generated files are readable only by their owner, and are unchanged when users are added.
 // accounts.conf contains no private key.
-func TestPerms_FilesAreTheOwnersAlone(t *testing.T) {
+func TestPerms_FilesArePrivateAndStable(t *testing.T) {
 	for _, format := range []string{"conf", "jwt"} {
 		dir := filepath.Join(t.TempDir(), "users")
 		perms := func(roles ...string) {
@@ -95,7 +95,7 @@ func TestPerms_FilesAreTheOwnersAlone(t *testing.T) {
 			}
 		}
 		if token := strings.TrimSpace(after["keys/operator.jwt"]); !strings.Contains(after["accounts.conf"], token) || format == "jwt" && token == "" {
-			t.Errorf("%s: a server that runs would not reload: it is another operator's", format)
+			t.Errorf("%s: the operator JWT has changed, so a running server would refuse to reload", format)
 		}
 		perms() // as after an upgrade; adds no users
 		if again := clitest.Files(t, dir); len(again) != len(after) {
@@ -110,20 +110,20 @@ func TestPerms_FilesAreTheOwnersAlone(t *testing.T) {
 				t.Errorf("%s: %s has mode %v, %v", format, name, info.Mode(), err)
 			}
 			if name == "accounts.conf" && regexp.MustCompile(`\bS[UAOX][A-Z2-7]{56}\b`).MatchString(after[name]) {
-				t.Errorf("%s: the server's file holds a seed", format)
+				t.Errorf("%s: accounts.conf contains a seed", format)
 			}
 		}
 		if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
-			t.Errorf("%s: the folder has mode %v, %v", format, info.Mode(), err)
+			t.Errorf("%s: the directory has mode %v, %v", format, info.Mode(), err)
 		}
 		for _, user := range []string{"operator.operator", "hive.h1", "hive.h2"} {
 			if after[user+".json"] == "" || format == "conf" && !strings.Contains(after["accounts.conf"], "# "+user+"\n") {
-				t.Errorf("%s: %s is not let in", format, user)
+				t.Errorf("%s: %s is missing from accounts.conf", format, user)
 			}
 		}
 		r := muster.Run("perms", "--out", dir, "--role", "reader:late")
 		if _, err := os.Stat(filepath.Join(dir, "reader.late.creds")); r.Code != cli.OK || (err == nil) != (format == "jwt") {
-			t.Errorf("%s folder without --format: exit %d, %s, credentials: %v", format, r.Code, r.Err, err)
+			t.Errorf("%s directory without --format: exit %d, %s, credentials: %v", format, r.Code, r.Err, err)
 		}
 		other := map[string]string{"conf": "jwt", "jwt": "conf"}[format]
 		if r := muster.Run("perms", "--format", other, "--out", dir, "--role", "operator"); r.Code != cli.Usage {
@@ -131,12 +131,12 @@ func TestPerms_FilesAreTheOwnersAlone(t *testing.T) {
 		}
 	}
 	if r := muster.Run("perms", "--format", "jwt"); r.Code != cli.Usage {
-		t.Errorf("jwt without a folder: exit %d, %s", r.Code, r.Out)
+		t.Errorf("jwt without --out: exit %d, %s", r.Code, r.Out)
 	}
 }
 
 // A server accepts the printed configuration, with passwords or bcrypt hashes from its environment.
-func TestPerms_PrintedConfIsTaken(t *testing.T) {
+func TestPerms_ServerAcceptsPrintedConf(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := muster.Run("perms", "--role", "hive:h-1", "--role", "operator")
 		if r.Code != cli.OK {
@@ -158,7 +158,7 @@ func TestPerms_PrintedConfIsTaken(t *testing.T) {
 		natstest.Connect(t, node.URL(), nats.UserInfo("operator.operator", secret))
 		if bad, err := network.ConnectNATS(node.URL(), nats.UserInfo("operator.operator", "other")); err == nil {
 			bad.Close()
-			t.Error("let in with another password")
+			t.Error("the server accepted a wrong password")
 		}
 	})
 }
@@ -184,7 +184,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		// the hive may not subscribe to the default inbox
 		m, err := nc.Request("$SYS.REQ.USER.INFO", nil, 100*time.Millisecond)
 		if err == nil {
-			t.Fatalf("a hive took another's inbox: %s", m.Data)
+			t.Fatalf("a hive subscribed to another user's inbox: %s", m.Data)
 		}
 		nc = natstest.Connect(t, node.URL(), nats.UserCredentials(filepath.Join(dir, "h9.creds")), nats.CustomInboxPrefix("_INBOX.hive.h9"))
 		if m, err = nc.Request("$SYS.REQ.USER.INFO", nil, 5*time.Second); err != nil {
@@ -208,10 +208,10 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		}
 		natstest.Connect(t, node.URL(), nats.UserCredentials(filepath.Join(enrol, "hive.h10.creds")))
 		if r := muster.Run("perms", "--format", "jwt", "--out", enrol, "--role", "operator"); r.Code != cli.Usage {
-			t.Errorf("an operator by the hives' key: exit %d, %s", r.Code, r.Err)
+			t.Errorf("creating an operator with the hives' signing key: exit %d, %s", r.Code, r.Err)
 		}
 		if files := clitest.Files(t, enrol); files["accounts.conf"] != "" || len(files) != 4 {
-			t.Errorf("%d files where hives are enrolled", len(files))
+			t.Errorf("%d files in the directory with only the hives' signing key", len(files))
 		}
 		// The server rejects a user whose JWT sets its own permissions instead of using the key's
 		// scope.
@@ -243,7 +243,7 @@ func TestPerms_SigningKeysAreScoped(t *testing.T) {
 		}
 		if nc, err := network.ConnectNATS(node.URL(), nats.UserCredentials(clitest.Write(t, filepath.Join(dir, "forged.creds"), string(both)))); err == nil {
 			nc.Close()
-			t.Error("a hive's key gave more than a hive has")
+			t.Error("the hives' signing key granted permissions beyond its scope")
 		}
 		for name, s := range allScopes(nil) {
 			for _, list := range [][]string{s.Publish, s.Subscribe} {

@@ -32,7 +32,7 @@ func remove(t *testing.T, dir string, patterns ...string) {
 }
 
 // A user remains in accounts.conf after its key has been moved to the user's machine.
-func TestPerms_UsersStayWithoutTheirKeys(t *testing.T) {
+func TestPerms_KeepsUsersWhoseKeysWereMoved(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "cluster")
 	perms := func(args ...string) (users map[string]string, out string) {
 		t.Helper()
@@ -49,15 +49,15 @@ func TestPerms_UsersStayWithoutTheirKeys(t *testing.T) {
 	before, _ := perms("--role", "function:all", "--role", "hive:h1", "--role", "sled:P:S")
 	remove(t, dir, "function.all.*", "hive.h1.*", "sled.P.S.*")
 	if after, _ := perms(); !maps.Equal(after, before) || len(before) != 3 {
-		t.Errorf("after an upgrade %v are let in, before %v", after, before)
+		t.Errorf("after an upgrade the users are %v, previously %v", after, before)
 	}
 	after, _ := perms("--role", "hive:h7")
 	if h7 := after["hive.h7"]; h7 == "" || len(after) != 4 {
-		t.Errorf("with another hive %v are let in, before %v", after, before)
+		t.Errorf("after adding a hive the users are %v, previously %v", after, before)
 	}
 	again, out := perms("--role", "hive:h1")
 	if !maps.Equal(again, after) || !strings.Contains(out, "hive.h1") || !strings.HasSuffix(out, "\n") {
-		t.Errorf("a hive that is there already: %v are let in, before %v; it says %s", again, after, out)
+		t.Errorf("after adding an existing hive the users are %v, previously %v; output: %s", again, after, out)
 	}
 
 	recipe := regexp.MustCompile(`(?m)^    (sed .*)\n    \./muster perms --out cluster$`).FindStringSubmatch(clitest.Files(t, "../../../docs")["security.md"])
@@ -70,16 +70,16 @@ func TestPerms_UsersStayWithoutTheirKeys(t *testing.T) {
 		t.Fatalf("%s: %v, %s", recipe[1], err, out)
 	}
 	if after, _ = perms(); after["hive.h1"] != "" || len(after) != 3 {
-		t.Errorf("without h1 %v are let in", after)
+		t.Errorf("after removing h1 the users are %v", after)
 	}
 	if after, _ = perms("--role", "hive:h1"); after["hive.h1"] == "" || after["hive.h1"] == before["hive.h1"] {
-		t.Errorf("h1 is let in by key %q, before by %q", after["hive.h1"], before["hive.h1"])
+		t.Errorf("h1 has the key %q, previously %q", after["hive.h1"], before["hive.h1"])
 	}
 }
 
 // A signing key remains trusted after it has been moved to the machine that enrolls hives, because
 // existing hives depend on it.
-func TestPerms_SigningKeysStayWithoutTheirFiles(t *testing.T) {
+func TestPerms_KeepsSigningKeysThatWereMoved(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "users")
 	perms := func(role string, want int) (signs map[string]string) {
 		t.Helper()
@@ -106,14 +106,14 @@ func TestPerms_SigningKeysStayWithoutTheirFiles(t *testing.T) {
 	perms("hive:h2", cli.Usage) // needs the signing key
 	remove(t, dir, "keys/signs.hive.*")
 	if after := perms("hive:h2", cli.OK); after["hive"] == before["hive"] || after["sled"] != before["sled"] {
-		t.Errorf("with a new key for hives: %v, before %v", after, before)
+		t.Errorf("with a new key for hives: %v, previously %v", after, before)
 	}
 	remove(t, dir, "keys/account.nk")
 	perms("hive:h3", cli.Usage)
 }
 
 // The command refuses to overwrite an accounts.conf if that would lock out users.
-func TestPerms_OthersAccountsStay(t *testing.T) {
+func TestPerms_RefusesToLockOutUsers(t *testing.T) {
 	made := func(format string) string {
 		t.Helper()
 		dir := filepath.Join(t.TempDir(), "users")
@@ -126,7 +126,7 @@ func TestPerms_OthersAccountsStay(t *testing.T) {
 	for _, c := range []struct{ what, format, conf string }{
 		{"users with passwords", "conf", muster.Run("perms").Out},
 		{"a user put in by hand", "conf", strings.Replace(conf, "users: [", "users: [\n{nkey: UABC}", 1)},
-		{"a role that is gone", "conf", strings.ReplaceAll(conf, "function.all", "function.gone")},
+		{"an unknown role", "conf", strings.ReplaceAll(conf, "function.all", "function.gone")},
 		{"made by hand", "conf", "accounts { A { users: [ {user: a, password: b} ] } }"},
 		{"made by hand", "jwt", "accounts { A { users: [ {user: a, password: b} ] } }"},
 		{"an operator's", "conf", operator},
@@ -146,7 +146,7 @@ func TestPerms_OthersAccountsStay(t *testing.T) {
 
 // An accounts.conf from an older release does not pass the sender's identity on with requests.
 // Running the command again upgrades the file and keeps its users.
-func TestPerms_OldFoldersLearnWhoAsks(t *testing.T) {
+func TestPerms_UpgradeSharesSenderIdentity(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "cluster")
 	perms := func(args ...string) string {
 		t.Helper()
@@ -158,15 +158,15 @@ func TestPerms_OldFoldersLearnWhoAsks(t *testing.T) {
 	now := perms("--role", "operator", "--role", "hive:h1")
 	old := strings.ReplaceAll(now, ", share: true", "")
 	if old == now {
-		t.Fatal("no import shares who asks")
+		t.Fatal("no import shares the sender's identity")
 	}
 	clitest.Write(t, filepath.Join(dir, "accounts.conf"), old)
 	if again := perms(); again != now {
-		t.Errorf("an older folder becomes %s", again)
+		t.Errorf("the upgraded accounts.conf is %s", again)
 	}
 	for line := range strings.Lines(now) { // stored messages must not carry the sender's address and JWT
 		if shares, stored := strings.Contains(line, "share"), strings.Contains(line, "muster.trigger.") || strings.Contains(line, `"$KV`); shares && stored {
-			t.Errorf("who sends this would be stored with it: %s", line)
+			t.Errorf("this import would store the sender's identity with the message: %s", line)
 		}
 	}
 }

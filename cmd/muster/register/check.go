@@ -16,8 +16,8 @@ import (
 )
 
 // timeoutSlack is added to the check interval to get the timeout of a health check. A hang of the
-// backend (the program that `muster register` registers for service discovery) is then detected
-// within two intervals plus one second: up to one interval until the next check, plus its timeout.
+// backend is then detected within two intervals plus one second: up to one interval until the next
+// check, plus its timeout.
 const timeoutSlack = 400 * time.Millisecond
 
 // checkLoop runs the health check until ctx is done and passes each result to report. Until the

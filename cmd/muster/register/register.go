@@ -24,8 +24,7 @@ const (
 	// minCheckInterval is the lowest value of --check-every.
 	minCheckInterval = 100 * time.Millisecond
 
-	// The registration is a lease that expires unless renewed. Its TTL is three check intervals,
-	// clamped to these bounds.
+	// The lease's TTL is three check intervals, clamped to these bounds.
 	minTTL = 3 * time.Second
 	maxTTL = 30 * time.Second
 )
@@ -80,7 +79,6 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return cli.Exit(cli.Usage, err)
 	}
 	log := cli.Log(std.Err).With("backend", c.Backend)
-	// bus wraps the NATS connection. DialToAsk connects for requests only, without JetStream.
 	bus, err := runtime.Connect(runtime.Options{Name: "muster register " + c.Service + " " + c.Backend, Dial: c.DialToAsk, Log: log})
 	if err != nil {
 		return err

@@ -25,7 +25,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-func TestTable_FitsLosesNothingAndStaysText(t *testing.T) {
+func TestTable_FitsWidthWithoutLossAndEscapesText(t *testing.T) {
 	text := rapid.StringOfN(rapid.RuneFrom([]rune("abc  蜂é\n\r\x1b\u009b\u202e")), 0, 80, -1)
 	letters := func(s string) []rune {
 		return slices.Sorted(slices.Values([]rune(strings.Join(strings.Fields(s), ""))))

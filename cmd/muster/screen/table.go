@@ -53,7 +53,7 @@ func (s Screen) columnWidths(rows [][]Cell) (widths []int, fits bool) {
 			if i == len(widths) {
 				widths, minWidths = append(widths, 0), append(minWidths, minWrapWidth)
 			}
-			text := Safe(c.Text) // escapes control characters
+			text := Safe(c.Text)
 			widths[i] = max(widths[i], Width(text))
 			for w := range strings.FieldsSeq(text) {
 				if n := Width(w); i == 0 || n <= maxWordWidth { // never split the names in the first column, which users copy

@@ -12,9 +12,9 @@ import (
 	"muster/internal/server/builtin"
 )
 
-// startBoard serves the board (the web dashboard) at addr until stop is called, and prints its URL
-// to out. It does nothing if addr is empty. Like `muster status`, the board gets its data over
-// NATS, so it shows all `muster serve` processes and not just this one.
+// startBoard serves the board at addr until stop is called, and prints its URL to out. It does
+// nothing if addr is empty. Like `muster status`, the board gets its data over NATS, so it shows
+// all replicas and not just this one.
 func startBoard(addr cli.Address, dial func(...nats.Option) (*nats.Conn, error), out io.Writer) (stop func(), err error) {
 	if addr == "" {
 		return func() {}, nil

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestShareCores_HalfOfThemUnlessTheEnvironmentSays(t *testing.T) {
+func TestShareCores_UsesHalfUnlessGOMAXPROCSIsSet(t *testing.T) {
 	before := goruntime.GOMAXPROCS(0)
 	defer goruntime.GOMAXPROCS(before)
 	for _, c := range []struct {

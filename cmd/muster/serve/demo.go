@@ -17,8 +17,8 @@ import (
 	"muster/wire"
 )
 
-// demoFleet runs the demo machines of `muster up` as goroutines: hives (hosts that run workloads)
-// and sleds (servers of a rack). Each has its own NATS connection.
+// demoFleet runs the demo machines of `muster up` as goroutines: hives and sleds. Each has its own
+// NATS connection.
 type demoFleet struct {
 	url     string // of the NATS server
 	log     *slog.Logger
@@ -46,7 +46,7 @@ func (d *demoFleet) start(ctx context.Context, name string, run func(context.Con
 }
 
 // startHives starts n hives named h1, h2 and so on, with their state under dir. If runCommands is
-// true, the hives execute the commands in their workloads' configs. Otherwise they can run only a
+// true, the hives execute the commands in their agents' configs. Otherwise they can run only a
 // placeholder program.
 func (d *demoFleet) startHives(ctx context.Context, n int, dir string, runCommands bool) error {
 	for i := range n {

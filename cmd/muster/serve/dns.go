@@ -11,8 +11,8 @@ import (
 
 // listenDNS binds the DNS server for service discovery (the --dns flag) to addr. origin is the
 // domain of the zone that it serves. listenDNS returns nil if addr is empty. functions names the
-// NATS services that this process serves; empty means all. They must include "resolve", which
-// supplies the DNS records.
+// functions that this process serves; empty means all. They must include "resolve", which supplies
+// the DNS records.
 func listenDNS(addr cli.Address, origin zone.Origin, functions []string) (*zone.Server, error) {
 	if addr == "" {
 		return nil, nil

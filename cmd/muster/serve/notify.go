@@ -11,8 +11,8 @@ import (
 	"muster/internal/server/node"
 )
 
-// notifier tells systemd how the start of a unit with Type=notify is going; see sd_notify(3). Without
-// $NOTIFY_SOCKET it does nothing.
+// notifier reports the startup progress of a unit with Type=notify to systemd; see sd_notify(3).
+// Without $NOTIFY_SOCKET it does nothing.
 type notifier struct {
 	socket  string
 	log     *slog.Logger
@@ -27,14 +27,16 @@ func newNotifier(log *slog.Logger) *notifier {
 // notReady shows the cause in systemctl status.
 func (n *notifier) notReady(cause string) { n.send(statusField(cause)) }
 
-// ready ends the start, and clears the status, which nothing would keep up to date.
+// ready reports that startup is complete, and clears the status, which nothing would keep up to
+// date.
 func (n *notifier) ready() { n.send("READY=1\nSTATUS=") }
 
 // contactTime is how long a node needs to reach other nodes that are running.
 const contactTime = 5 * time.Second
 
-// settingUp is like notReady for a node whose cluster is not set up yet. If other nodes are missing,
-// it ends the start all the same, because whoever waits for it may start them next.
+// settingUp is like notReady for a node whose cluster is not set up yet. If other nodes are
+// missing, it reports readiness anyway, because the operator or script that waits for this node may
+// start them next.
 func (n *notifier) settingUp(cause error) {
 	if errors.Is(cause, node.ErrNoContact) && time.Since(n.started) > contactTime {
 		n.send("READY=1\n" + statusField(cause.Error()))

@@ -1,7 +1,6 @@
-// Package serve implements the commands that run Muster's functions. A function is a NATS micro
-// service that handles one area of the API. Start with [Command], which is `muster serve` and uses
-// an existing NATS server. [Server] is `muster server`, which embeds NATS with TLS and users. [Up]
-// is `muster up`, which embeds NATS without them, and runs a demo fleet.
+// Package serve implements the commands that run Muster's functions. Start with [Command], which is
+// `muster serve` and uses an existing NATS server. [Server] is `muster server`, which embeds NATS
+// with TLS and users. [Up] is `muster up`, which embeds NATS without them, and runs a demo fleet.
 //
 // Shutdown is graceful: a process stops accepting requests, and replies to those that it has
 // accepted before it closes its NATS connection.
@@ -57,7 +56,7 @@ type process struct {
 	log        *slog.Logger
 }
 
-// processConfig says what a process serves.
+// processConfig describes what a process serves.
 type processConfig struct {
 	functions  []string // empty for all
 	http       cli.Address

@@ -36,12 +36,12 @@ func get(t *testing.T, url string) (status int, body string) {
 func TestServe_StartsBeforeItsServer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Reserve(t)
-		r := muster.Start(t, "serve", "declare", "declare", "--nats", node.URL(), "--http", "127.0.0.1:0") // twice is once
+		r := muster.Start(t, "serve", "declare", "declare", "--nats", node.URL(), "--http", "127.0.0.1:0") // a repeated function is served once
 		natstest.Eventually(t, 10*time.Second, "an HTTP address in the log", func() bool {
 			return strings.Contains(r.Err.String(), "msg=http")
 		})
 		if out := r.Out.String(); out != "" {
-			t.Errorf("before there is a server it says %q", out)
+			t.Errorf("before the server is up, the output is %q", out)
 		}
 		node.Up()
 		at, http := r.Ready(t)
@@ -66,7 +66,7 @@ func TestServe_StartsBeforeItsServer(t *testing.T) {
 func TestServe_StopsWithoutAServer(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		r := muster.Start(t, "serve", "--nats", natstest.Reserve(t).URL(), "--http", "127.0.0.1:0")
-		natstest.Eventually(t, 10*time.Second, "it serves", func() bool { return strings.Contains(r.Err.String(), "msg=serving") })
+		natstest.Eventually(t, 10*time.Second, "the process is serving", func() bool { return strings.Contains(r.Err.String(), "msg=serving") })
 		began := time.Now()
 		if code := r.Stop(t); code != cli.OK || time.Since(began) > 3*time.Second {
 			t.Errorf("stopped with %d after %v, want %d within 3s", code, time.Since(began), cli.OK)
@@ -74,7 +74,7 @@ func TestServe_StopsWithoutAServer(t *testing.T) {
 	})
 }
 
-func TestHTTP_DefaultGivesWayAnAddressThatWasGivenDoesNot(t *testing.T) {
+func TestHTTP_OnlyTheDefaultAddressFallsBack(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		args := []string{"serve", "--nats", natstest.Start(t).URL()}
 		if _, http := muster.Start(t, args...).Ready(t); http != "http://"+HTTPDefault {
@@ -92,7 +92,7 @@ func TestHTTP_DefaultGivesWayAnAddressThatWasGivenDoesNot(t *testing.T) {
 
 		third := muster.Start(t, append(args, "--http", HTTPDefault)...)
 		if code := third.Wait(t, time.Second); code != cli.Fault || !strings.Contains(third.Err.String(), "address already in use") {
-			t.Errorf("a given address that is taken: exit %d, want %d and the cause", code, cli.Fault)
+			t.Errorf("an explicit address that is in use: exit %d, want %d and the cause", code, cli.Fault)
 		}
 	})
 }

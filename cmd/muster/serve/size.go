@@ -20,8 +20,8 @@ var sizeUnits = map[string]int64{
 }
 
 // minSize is the smallest accepted size. It catches a forgotten unit, as in "10" for "10GB". The
-// size limit of the JetStream stream that holds Muster's change events is derived from this flag,
-// so that mistake would limit the stream to a few bytes.
+// size limit of the events stream is derived from this flag, so that mistake would limit the stream
+// to a few bytes.
 const minSize = 1e6
 
 // UnmarshalText implements [encoding.TextUnmarshaler]. Empty text leaves s unchanged.

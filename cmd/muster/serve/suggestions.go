@@ -12,7 +12,7 @@ import (
 // This file builds the example commands that `muster up` prints after it has started its demo
 // fleet.
 
-// demoRack is an example request to join three of the demo sleds (servers) into a rack.
+// demoRack is an example request to join three of the demo sleds into a rack.
 //
 //go:embed rack.json
 var demoRack []byte

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestStartedAs(t *testing.T) {
+func TestInvocation(t *testing.T) {
 	t.Chdir("../../..")
 	here, err := filepath.Abs("muster")
 	if err != nil {

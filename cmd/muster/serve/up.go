@@ -15,8 +15,7 @@ import (
 )
 
 // Up is the command `muster up`. It runs a complete demo in one process: an embedded NATS server,
-// all of Muster's functions (its NATS services), the board (the web dashboard), and simulated hives
-// (hosts that run workloads, called agents) and sleds (servers of a rack).
+// all of Muster's functions, the board, and simulated hives and sleds.
 type Up struct {
 	Listen cli.Address `default:"127.0.0.1:4222" placeholder:"ADDR" help:"Listen address of the NATS server, as host:port (default ${default}). Port 0 picks a free port."`
 	Store  string      `default:".muster" placeholder:"DIR" help:"Directory for the NATS server's streams (default ${default}). The data persists across restarts; delete the directory to start over."`

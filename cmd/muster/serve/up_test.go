@@ -38,7 +38,7 @@ func TestUp(t *testing.T) {
 		return status == 200
 	})
 	if out := r.Out.String(); !regexp.MustCompile("\nready nats="+url+" http="+http+` dns=127\.0\.0\.1:\d+\n$`).MatchString(out) || strings.Count(out, url) < 3 {
-		t.Errorf("what it says to try does not name %s, or comes after the line that says ready:\n%s", url, out)
+		t.Errorf("the suggested commands do not name %s, or follow the ready line:\n%s", url, out)
 	}
 	if r := callRetrying(t, url, "declare.create.h2.atlas", `{"state":"up"}`, "--id=create"); r.Code != cli.OK {
 		t.Fatalf("create: %+v", r)
@@ -47,7 +47,7 @@ func TestUp(t *testing.T) {
 
 	second := muster.Run(args...)
 	if second.Code != cli.Fault || !strings.Contains(second.Err, "another muster up") {
-		t.Errorf("a second one on the same store: %+v, want exit %d and why", second, cli.Fault)
+		t.Errorf("a second process on the same store: %+v, want exit %d and the cause", second, cli.Fault)
 	}
 	if code := r.Stop(t); code != cli.OK {
 		t.Errorf("stopped with %d, want %d", code, cli.OK)
@@ -78,7 +78,7 @@ func TestUp_PortTaken(t *testing.T) {
 	defer l.Close()
 	r := muster.Run("up", "--listen", l.Addr().String(), "--http", "127.0.0.1:0", "--store", t.TempDir())
 	if r.Code != cli.Fault || r.Out != "" || !strings.Contains(r.Err, "\nmuster: start NATS server: ") || !strings.Contains(r.Err, "address already in use") {
-		t.Errorf("got %+v, want exit %d and why", r, cli.Fault)
+		t.Errorf("got %+v, want exit %d and the cause", r, cli.Fault)
 	}
 	r = muster.Run("up", "--listen", "127.0.0.1:0", "--http", l.Addr().String(), "--store", t.TempDir())
 	if r.Code != cli.Fault || !strings.Contains(r.Err, "address already in use") {
@@ -86,11 +86,11 @@ func TestUp_PortTaken(t *testing.T) {
 	}
 }
 
-func TestUp_StoreThatCannotBe(t *testing.T) {
+func TestUp_FailsIfTheStoreCannotBeCreated(t *testing.T) {
 	t.Parallel()
 	file := clitest.Write(t, filepath.Join(t.TempDir(), "file"), "no folder")
 	r := muster.Run("up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", file)
 	if r.Code != cli.Fault || r.Out != "" || !strings.Contains(r.Err, "--store") {
-		t.Errorf("got %+v, want exit %d and why", r, cli.Fault)
+		t.Errorf("got %+v, want exit %d and the cause", r, cli.Fault)
 	}
 }

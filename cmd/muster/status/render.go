@@ -11,16 +11,13 @@ import (
 	"muster/runtime/spec"
 )
 
-// This file renders the status summary (a glance.Summary) as text: a headline, then for each
-// section a line of counts by state and a table of findings (individual objects worth reporting).
-// The field Blind of a summary or section is set if it could not be refreshed. The field More holds
-// a shell command that shows details.
+// This file renders a glance.Summary as text: a headline, then for each section a line of counts by
+// state and a table of findings.
 
 // maxFindings is the most findings that are printed per section.
 const maxFindings = 10
 
-// toneByGrade maps severities (healthy, informational, needs attention) to colours. The grade
-// glance.Unknown gets no colour.
+// toneByGrade maps grades to colours. The grade glance.Unknown gets no colour.
 var toneByGrade = map[spec.Grade]screen.Tone{spec.Healthy: screen.Good, spec.InProgress: screen.Warn, spec.Faulty: screen.Bad}
 
 // renderToFit renders p with as many findings per section as fit in height lines, up to
@@ -47,7 +44,7 @@ func render(p glance.Summary, s screen.Screen, findingsLimit int) string {
 	headline := screen.Cell{Text: p.Headline() + ".", Tone: toneByGrade[p.Grade]}
 	if p.Blind != nil {
 		headline.Text = fmt.Sprintf("%s (%s): %s.", p.Headline(), screen.Ago(p.At.Sub(p.Blind.Since)), p.Blind.Why)
-	} else if p.Healthy() { // every section is current, and none needs attention
+	} else if p.Healthy() {
 		headline.Tone = screen.Good
 	}
 	out.writeTable("", []screen.Cell{headline})
@@ -116,7 +113,6 @@ func (p *page) writeFindings(s glance.Section, findings []glance.Row) {
 		if !f.Since.IsZero() {
 			state += " " + screen.Age(s.AsOf.Sub(f.Since)) // how long the object has been in this state
 		}
-		// Shown replaces the grade with glance.Unknown while the section is out of date.
 		rows = append(rows, []screen.Cell{{Text: names}, {Text: state, Tone: toneByGrade[s.DisplayGrade(f.Grade)]}, {Text: f.Detail}})
 	}
 	p.writeTable(indent, rows...)

@@ -25,7 +25,7 @@ func thousandOutOfSync() glance.Summary {
 	return glance.Summary{At: now, Grade: spec.Faulty, Sections: []glance.Section{hives, {Title: "racks", Grade: spec.Healthy, AsOf: now}}}
 }
 
-func TestFit_AThousandOnOneScreen(t *testing.T) {
+func TestRenderToFit_ThousandFindingsFitOneScreen(t *testing.T) {
 	for _, width := range []int{0, 24, 40, 80, 200} {
 		got := renderToFit(thousandOutOfSync(), screen.Screen{Width: width}, 24)
 		left := fmt.Sprintf("and %d more: list", 1000-strings.Count(got, "out of sync 60 min"))
@@ -40,7 +40,7 @@ func TestFit_AThousandOnOneScreen(t *testing.T) {
 	}
 }
 
-func TestText_BlindIsNeitherRedNorGreen(t *testing.T) {
+func TestText_StaleSummaryIsNeitherRedNorGreen(t *testing.T) {
 	const anyColour = "\x1b[3"
 	p, s := thousandOutOfSync(), screen.Screen{Colour: true}
 	if got := render(p, s, 1); !strings.Contains(got, anyColour) {
@@ -51,7 +51,7 @@ func TestText_BlindIsNeitherRedNorGreen(t *testing.T) {
 		p.Sections[i].Blind, p.Sections[i].Grade = p.Blind, p.Grade
 	}
 	if got := render(p, s, 1); strings.Contains(got, anyColour) || !strings.HasPrefix(got, "Status unknown since 03:00:00 UTC") || !strings.Contains(got, "1000 out of sync (5 min ago)") {
-		t.Errorf("blind: %q", got)
+		t.Errorf("stale summary: %q", got)
 	}
 }
 

@@ -1,6 +1,5 @@
 // Package status implements `muster status`, which prints a summary of the health of Muster and its
-// fleet as text or JSON. Package glance builds the summary (a glance.Summary); each call of Look on
-// its poller (a glance.Poller) fetches a new one. Start with [Command.Run].
+// fleet as text or JSON. Package glance builds the summary. Start with [Command.Run].
 package status
 
 import (
@@ -37,9 +36,7 @@ func (Command) Help() string {
 
 // Run polls once and prints the summary, or polls until ctx ends if --watch is set.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
-	// DialToAsk connects for plain requests, without JetStream. With --watch, Open keeps retrying
-	// if NATS is unreachable. builtin.Values describes Muster's NATS services, each of which may
-	// add a section to the summary.
+	// With --watch, Open keeps retrying if NATS is unreachable.
 	poller, err := glance.Open(c.DialToAsk, "muster status", builtin.Values(), c.Watch)
 	if err != nil {
 		return connection.DialFailed(err)
@@ -53,7 +50,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return cli.Exit(cli.Interrupted, nil)
 	}
 	switch err := c.print(std.Out, p); {
-	case err != nil || p.Healthy(): // Fine: every section is current and none needs attention
+	case err != nil || p.Healthy():
 		return err
 	case p.Blind != nil: // NATS is unreachable
 		return cli.Exit(cli.Unavailable, nil)
@@ -71,7 +68,7 @@ func (c Command) print(out io.Writer, p glance.Summary) error {
 		}
 		text = string(b) + "\n"
 	} else if c.Watch {
-		text = "--- " + glance.Clock(p.At) + "\n" + text // the time of day of the poll
+		text = "--- " + glance.Clock(p.At) + "\n" + text
 	}
 	_, err := io.WriteString(out, text)
 	return err
@@ -91,7 +88,7 @@ func (c Command) watch(ctx context.Context, poller *glance.Poller, out io.Writer
 		case !p.Same(printed):
 			printed, err = p, c.print(out, p)
 		}
-		ctxtime.Sleep(ctx, glance.PollInterval) // the poll interval
+		ctxtime.Sleep(ctx, glance.PollInterval)
 	}
 	return err
 }

@@ -15,9 +15,8 @@ import (
 	"muster/wire"
 )
 
-// causesFlag provides the --causes flag of the watch commands. The watched object is stored under
-// one key of a NATS KV bucket, whose value is called the record. With the flag, a command also
-// prints, for each revision of that key, the user and request that wrote it.
+// causesFlag provides the --causes flag of the watch commands. With the flag, a command also
+// prints, for each revision of the watched record, the user and request that wrote it.
 type causesFlag struct {
 	Causes bool `help:"Also print a line for each revision of the record, with its origin: user, request ID, trigger ID and trace. This reads the bucket directly, which requires the role admin if the NATS users come from muster perms."`
 }
@@ -30,22 +29,22 @@ func (c causesFlag) startCauses(ctx context.Context, conn connection.Flags, std 
 		return std, func() {}, nil
 	}
 	std.Out = &lockedWriter{w: std.Out}
-	nameUsers := conn.Named()                                                     // replaces users' public keys in a text with their names
-	last := ""                                                                    // the last line printed, to skip the repeat of a revision after a reconnect
-	_, stop, err = watchKey(ctx, conn, bucket, key, func(s runtime.Observation) { // a Sight is one update of the watch
-		if s.Blind != nil { // the error that prevents reading the key
+	nameUsers := conn.Named()
+	last := "" // the last line printed, to skip the repeat of a revision after a reconnect
+	_, stop, err = watchKey(ctx, conn, bucket, key, func(s runtime.Observation) {
+		if s.Blind != nil {
 			fmt.Fprintln(std.Err, "muster: causes are currently unavailable:", s.Blind)
 		}
 		if line := causeLine(key, s); line != "" && line != last {
 			last = line
-			fmt.Fprintln(std.Out, screen.Safe(nameUsers(line))) // Safe neutralizes control characters
+			fmt.Fprintln(std.Out, screen.Safe(nameUsers(line)))
 		}
 	})
 	return std, stop, err
 }
 
-// causeLine formats the revision in the watch update s, with the CloudEvents headers that record
-// its origin. It returns "" if the key is unreadable or has no revision.
+// causeLine formats the revision in s, with the CloudEvents headers that record its origin. It
+// returns "" if the key is unreadable or has no revision.
 func causeLine(key string, s runtime.Observation) string {
 	r := s.Revision
 	if s.Blind != nil || r.Revision == 0 {
@@ -56,9 +55,8 @@ func causeLine(key string, s runtime.Observation) string {
 	if r.Marker { // a tombstone
 		b.WriteString(" removed")
 	}
-	// causationid identifies the trigger (asynchronous request) or rollout that caused the write,
-	// changes is the number of requests that were combined into the write, and by is the user who
-	// made it.
+	// causationid identifies the trigger or rollout that caused the write, changes is the number of
+	// requests that were combined into the write, and by is the user who made it.
 	for _, h := range []struct{ name, header string }{
 		{"requestid", wire.HeaderCERequestID}, {"causationid", wire.HeaderCECausationID},
 		{"traceparent", wire.HeaderCETraceparent}, {"changes", wire.HeaderCEChanges}, {"by", wire.HeaderCEAuthID},

@@ -13,8 +13,8 @@ import (
 	"muster/wire"
 )
 
-// hive is the command `muster watch hive`. For each agent (workload) of a hive (a managed host), it
-// prints the desired state and the state that the hive reports, whenever either changes.
+// hive is the command `muster watch hive`. For each agent of a hive, it prints the desired state
+// and the state that the hive reports, whenever either changes.
 type hive struct {
 	connection.Flags
 	causesFlag
@@ -22,9 +22,8 @@ type hive struct {
 }
 
 // Run prints key=value lines until ctx ends. One line describes the hive itself, and is printed
-// again when it changes. It gives the revision of the hive's declaration (its desired state, stored
-// in wire.BucketWanted), whether the hive's report (its actual state, in wire.BucketReported) is
-// too old (stale), and whether the report matches the declaration.
+// again when it changes. It gives the revision of the hive's declaration, whether the hive's report
+// is stale, and whether the hive is in sync.
 func (c hive) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("hive", c.Name); err != nil {
 		return err

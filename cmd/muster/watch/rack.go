@@ -16,9 +16,8 @@ import (
 )
 
 // rack is the command `muster watch rack`. It shows the progress of a rack's join, in which its
-// sleds (servers) form a trust quorum (each stores one share of the rack's secret key), start their
-// management agents and apply a network config. For a rack that has joined, it shows the membership
-// or network change in progress.
+// sleds form a trust quorum, start their management agents and apply a network config. For a rack
+// that has joined, it shows the membership or network change in progress.
 type rack struct {
 	connection.Flags
 	causesFlag        // --causes: also print who wrote each revision of the rack's record
@@ -64,7 +63,7 @@ func (c rack) Run(ctx context.Context, std cli.Streams) error {
 			return false, nil
 		}
 		joined = s.State == join.Completed || s.State == join.Initialized // Initialized: like Completed, for a cluster's first rack
-		// OutcomeWentBack means rolled back. A generation is a version of the network config.
+		// OutcomeWentBack means rolled back.
 		if c := s.LastChange; sawChange && c != nil && c.Outcome == wire.OutcomeWentBack {
 			return true, cli.Exit(cli.Conflict, fmt.Errorf("network config generation %d was not confirmed in time; the sleds are rolling back to generation %d", c.Generation, s.Generation))
 		}
@@ -90,14 +89,14 @@ func progressOfChange(s join.Status) progress.State {
 		Rack: s.Rack + " changes its " + c.Kind + ":", State: join.State(c.State), Message: s.Message, Members: c.Members, Missing: c.Missing,
 	}
 	for _, p := range c.Problems {
-		asJoin.AddProblem([]wire.Baseboard{p.Baseboard}, p.Problem) // appends to asJoin.Problems
+		asJoin.AddProblem([]wire.Baseboard{p.Baseboard}, p.Problem)
 	}
 	asJoin.Problems = append(asJoin.Problems, s.Problems...)
 	p := progressOf(asJoin)
 	if c.Kind == wire.ChangeNetwork {
 		p.Bars = p.Bars[len(p.Bars)-1:] // only the "network" stage applies
 	}
-	if c.ConfirmBefore != nil { // the config is on probation, and is reverted unless confirmed
+	if c.ConfirmBefore != nil { // a trial
 		p.Notes = append(p.Notes, "rolls back at "+c.ConfirmBefore.Format(time.RFC3339),
 			fmt.Sprintf(`to keep it: muster call join.confirm.%s '{"generation":%d}'`, s.Rack, c.Generation))
 	}

@@ -29,7 +29,7 @@ func missing(n int) string {
 	return `"missing":[` + strings.Join(all, ",") + `]`
 }
 
-// What a rack goes through, as a pipe gets it: one line a state, and a line for each new note.
+// In a pipe, the output has one line per state of the rack, and one for each new note.
 func TestWatchRack_InAPipe(t *testing.T) {
 	out := &strings.Builder{}
 	p := progress.NewPainter(out)
@@ -62,7 +62,7 @@ r2 failed: too few
 	}
 }
 
-// On a terminal no line is wider than it, and what was painted is painted over.
+// On a terminal, no line exceeds the width, and each paint overwrites the previous one.
 func TestWatchRack_OnATerminal(t *testing.T) {
 	out := &strings.Builder{}
 	p := &progress.Painter{Out: out, Width: func() int { return 40 }}

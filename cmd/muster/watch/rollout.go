@@ -13,15 +13,15 @@ import (
 	"muster/wire"
 )
 
-// rollout is the command `muster watch rollout`. It shows the progress of a rollout, which applies
-// one change to many hives (managed hosts) in steps. The API calls a rollback "return": the states
-// RolloutReturning and RolloutReturned mean rolling back and rolled back.
+// rollout is the command `muster watch rollout`. It shows the progress of a rollout. The API calls
+// a rollback "return": the states RolloutReturning and RolloutReturned mean rolling back and rolled
+// back.
 type rollout struct {
 	connection.Flags
 	Name string `arg:"" help:"Name of the rollout."`
 }
 
-// Run displays progress until the rollout ends or halts (fails). It returns nil only if the rollout
+// Run displays progress until the rollout ends or halts. It returns nil only if the rollout
 // has completed its last step.
 func (c rollout) Run(ctx context.Context, std cli.Streams) error {
 	if err := validateName("rollout", c.Name); err != nil {
@@ -76,7 +76,7 @@ var terminalLabels = map[string]string{"back": "rolled back", "off": "out of syn
 // rolloutProgress returns the progress of a rollout: a bar for the hives that are healthy with the
 // change, and a bar for each other nonzero count of hives. Notes list the hives with the worst
 // problems, and then either the commands that continue a stopped rollout or what the rollout is
-// waiting for. A hive is "silent" if it has stopped sending status reports.
+// waiting for.
 func rolloutProgress(s wire.RolloutStatus, onTerminal bool) progress.State {
 	label := func(name string) string {
 		if text, ok := terminalLabels[name]; ok && onTerminal {

@@ -16,8 +16,8 @@ import (
 	"muster/wire"
 )
 
-// service is the command `muster watch service`. It prints the backends (named network addresses)
-// of a service in Muster's service discovery whenever they change.
+// service is the command `muster watch service`. It prints the backends of a service whenever they
+// change.
 type service struct {
 	connection.Flags
 	causesFlag        // --causes: also print who caused each change of the service's definition

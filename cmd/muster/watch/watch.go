@@ -1,6 +1,5 @@
-// Package watch implements `muster watch`, which shows changes as they happen: to a rack of servers
-// that is joining the cluster, to a hive (a managed host) and its agents (workloads), to the
-// backends of a service, or to a rollout (a gradual change of many hives). Start with [Command].
+// Package watch implements `muster watch`, which shows the changes of an app, a rollout, a hive, a
+// service or a rack as they happen. Start with [Command].
 //
 // The rack, hive and rollout commands request the object's status whenever its key in a NATS KV
 // bucket changes. They also request it periodically, because a KV watch can stop delivering updates
@@ -48,9 +47,8 @@ func validateName(kind, name string) error {
 }
 
 // watchKey connects to NATS and watches a key in the background. It calls onUpdate with an
-// observation of the key (a runtime.Observation) at the start, after each change, and when the key
-// becomes unreadable. bus is the connection. stop ends the watch, waits for onUpdate to return and
-// closes the connection.
+// observation of the key at the start, after each change, and when the key becomes unreadable. stop
+// ends the watch, waits for onUpdate to return and closes the connection.
 func watchKey(ctx context.Context, c connection.Flags, bucket, key string, onUpdate func(runtime.Observation)) (bus *runtime.Bus, stop func(), err error) {
 	bus, err = runtime.Connect(runtime.Options{Name: "muster watch", Dial: c.Dial, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {

@@ -17,26 +17,26 @@ import (
 	"muster/runtime/natstest"
 )
 
-// Whoever goes on once a rack has joined must not do so after Ctrl-C.
-func TestWatchRack_InterruptedIsNotJoined(t *testing.T) {
+// An interrupted watch must fail, because a script takes success to mean that the rack has joined.
+func TestWatchRack_InterruptIsNotSuccess(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		muster.Serve(t, node.URL())
 		w := muster.Start(t, "watch", "rack", "r2", "--nats", node.URL())
-		natstest.Eventually(t, 20*time.Second, "it shows the rack", func() bool { return strings.Contains(w.Out.String(), "r2 uninitialized") })
+		natstest.Eventually(t, 20*time.Second, "the rack is shown", func() bool { return strings.Contains(w.Out.String(), "r2 uninitialized") })
 		if code := w.Stop(t); code != cli.Interrupted {
 			t.Errorf("exit %d, want %d", code, cli.Interrupted)
 		}
 	})
 }
 
-func TestWatchHive_SaysAnErrorOnce(t *testing.T) {
+func TestWatchHive_PrintsARepeatedErrorOnce(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		muster.Serve(t, node.URL())
 		w := muster.Start(t, "watch", "hive", "h1", "--nats", node.URL())
 		nc := natstest.Connect(t, node.URL())
-		natstest.Eventually(t, 20*time.Second, "it is looked again", func() bool {
+		natstest.Eventually(t, 20*time.Second, "the status is requested again", func() bool {
 			stats := struct {
 				Endpoints []struct {
 					Name        string `json:"name"`
@@ -54,10 +54,10 @@ func TestWatchHive_SaysAnErrorOnce(t *testing.T) {
 			}
 			return false
 		})
-		said := w.Err.String()
-		lines := strings.Split(said, "\n")
-		if !strings.Contains(said, "HiveNotDeclared") || len(slices.Compact(slices.Clone(lines))) < len(lines) { // another one may come between
-			t.Errorf("it says %q", said)
+		stderr := w.Err.String()
+		lines := strings.Split(stderr, "\n")
+		if !strings.Contains(stderr, "HiveNotDeclared") || len(slices.Compact(slices.Clone(lines))) < len(lines) { // a different error may come between two repeats
+			t.Errorf("standard error is %q", stderr)
 		}
 	})
 }

@@ -54,7 +54,7 @@ var cases = []struct {
 func TestValue(t *testing.T) {
 	for _, c := range cases {
 		got, err := Value(reflect.TypeOf(c.into), strings.Split(c.input, "|"), readFakeFile)
-		if says, fails := strings.CutPrefix(c.want, "!"); fails && (err == nil || !strings.Contains(err.Error(), says)) || !fails && string(got) != c.want {
+		if wantErr, fails := strings.CutPrefix(c.want, "!"); fails && (err == nil || !strings.Contains(err.Error(), wantErr)) || !fails && string(got) != c.want {
 			t.Errorf("%T of %s: %s, %v; want %s", c.into, c.input, got, err, c.want)
 		}
 	}
@@ -67,7 +67,7 @@ func FuzzValue(f *testing.F) {
 	f.Fuzz(func(t *testing.T, typed string) {
 		for _, c := range cases {
 			if got, err := Value(reflect.TypeOf(c.into), strings.Split(typed, "|"), readFakeFile); err == nil && (!got.IsValid() || got.Kind() == 'n') {
-				t.Errorf("%T: %s, which a function would not read, or take for not given", c.into, got)
+				t.Errorf("%T: %s, which a function would reject or treat as absent", c.into, got)
 			}
 		}
 	})

@@ -32,7 +32,7 @@ func Value(t reflect.Type, values []string, read Files) (jsontext.Value, error) 
 	var v any
 	for _, value := range values {
 		var err error
-		if v, err = read.add(v, Bare(t), value); err != nil { // Bare strips pointers
+		if v, err = read.add(v, Bare(t), value); err != nil {
 			return nil, err
 		}
 	}
@@ -58,7 +58,7 @@ func (read Files) add(acc any, t reflect.Type, arg string) (any, error) {
 		return nil, errEmpty
 	case s == listSyntax:
 		items, _ := acc.([]any)
-		return read.addItems(items, Within(t, ""), arg) // Within gives the element type
+		return read.addItems(items, Within(t, ""), arg)
 	case (s == mapSyntax || s == structSyntax) && arg[0] != '@' && strings.TrimSpace(arg)[0] != '{':
 		return read.addFields(acc, t, arg)
 	case acc != nil:
@@ -201,7 +201,7 @@ func (read Files) setField(acc any, t reflect.Type, path, arg string) (_ any, er
 	case !isMap:
 		err = errDuplicate
 	case fieldType == nil:
-		err = unknownFieldError(fieldNames(Members(t))) // Members lists t's JSON fields
+		err = unknownFieldError(fieldNames(Members(t)))
 	case !isNested:
 		object[name], err = read.add(object[name], document.FieldType(name, fieldType), arg)
 	case syntaxOf(fieldType) == mapSyntax || syntaxOf(fieldType) == structSyntax:

@@ -1,5 +1,5 @@
-// Package manifest reads the input files of `muster apply`, which declare the agents (workloads)
-// that each hive (host) should run. Start with [Find], and pass each file to [Set.Add].
+// Package manifest reads the input files of `muster apply`, which declare the agents that each hive
+// should run. Start with [Find], and pass each file to [Set.Add].
 //
 // A YAML or JSON document describes a hive or an app. That of a hive is the body of a declare.apply
 // request, with the added fields "hive" and "labels". All documents for one hive are merged into one
@@ -139,7 +139,7 @@ type entry struct {
 	Agents     map[string]*wire.Agent `json:"agents"`
 	DryRun     bool                   `json:"dry_run"`
 	Existing   bool                   `json:"existing"`    // fail if any of the agents is not declared yet
-	IfRevision *uint64                `json:"if_revision"` // fail unless the hive's stored desired state has this revision
+	IfRevision *uint64                `json:"if_revision"` // fail unless the hive's declaration has this revision
 	Reply      string                 `json:"reply"`       // selects the reply format in a request; accepted but ignored here
 	Labels     map[string]*string     `json:"labels"`
 
@@ -156,7 +156,7 @@ func (s Set) add(d origin) *wire.Error {
 		return wire.AsError(err)
 	}
 	// Skip a document that is empty or had only "x-" fields. Such fields exist to hold YAML
-	// anchors, and are no longer in d.JSON.
+	// anchors, and are left out of d.JSON.
 	if reflect.ValueOf(e).IsZero() {
 		return nil
 	}

@@ -30,7 +30,7 @@ var yamlCases = map[string]string{
 func TestJSON(t *testing.T) {
 	for text, want := range yamlCases {
 		got, err := JSON([]byte(text))
-		if says, fails := strings.CutPrefix(want, "!"); fails && !strings.Contains(fmt.Sprint(err), says) || !fails && string(got) != want {
+		if wantErr, fails := strings.CutPrefix(want, "!"); fails && !strings.Contains(fmt.Sprint(err), wantErr) || !fails && string(got) != want {
 			t.Errorf("%q: %s, %v; want %s", text, got, err, want)
 		}
 	}

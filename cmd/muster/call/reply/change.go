@@ -14,10 +14,10 @@ import (
 	"muster/wire"
 )
 
-// Change describes a change to an agent (a workload) as lines of the form "old → new": one for
-// its state, if that differs, and one for each config field that differs. For a new agent (c.From
-// is nil) the config lines show only the new value, and a removed agent (c.To is nil) has no config
-// lines. Long values are shortened by [screen.Contrast], unless width is 0.
+// Change describes a change to an agent as lines of the form "old → new": one for its state, if
+// that differs, and one for each config field that differs. For a new agent (c.From is nil) the
+// config lines show only the new value, and a removed agent (c.To is nil) has no config lines. Long
+// values are shortened by [screen.Contrast], unless width is 0.
 func Change(c wire.AgentChange, width int) (lines []string) {
 	from, to := cmp.Or(c.From, &wire.Agent{State: "(new)"}), cmp.Or(c.To, &wire.Agent{State: "(gone)"})
 	if from.State != to.State {

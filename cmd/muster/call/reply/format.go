@@ -13,9 +13,8 @@ import (
 	"muster/wire"
 )
 
-// This file formats and colours single values of a JSON reply, for the CLI's tables. A node is one
-// value in the reply's parse tree. The rules are based on field names, which have the same meaning
-// in all of Muster's replies.
+// This file formats and colours single values of a JSON reply, for the CLI's tables. The rules are
+// based on field names, which have the same meaning in all of Muster's replies.
 
 // maxRawWidth is the number of columns at which unparsed JSON, such as a config, is truncated in a
 // table cell.
@@ -31,9 +30,8 @@ func (n node) tone() screen.Tone {
 		return screen.Warn
 	case n.isZero():
 		return screen.Plain
-	// Failures. "off" counts the hosts that are out of sync, "silent" those that do not report, and
-	// "running_undeclared" those that run workloads missing from their desired state. "why" says
-	// which problem a listed host has.
+	// Failures. "off" counts the hives that are out of sync, and "running_undeclared" those that
+	// run agents missing from their declaration. "why" names the problem of a listed hive.
 	case n.isField("error", "error_code", "last_error", "fatal_errors", "problem", "problems", "why", "stale", "off", "silent", "failed",
 		"running_undeclared", "crashing", "data_at_risk", "needs_attention"):
 		return screen.Bad
@@ -45,10 +43,9 @@ func (n node) tone() screen.Tone {
 			return screen.Bad
 		}
 		return screen.Warn
-	// Warnings. "from_store" marks a host that runs from its cached desired state, "undeclared"
-	// marks hosts or workloads that have no desired state, and "expunged" lists the servers removed
-	// from a rack. "left_alone" counts the hosts that a rollout skipped, and "left" lists the
-	// workloads that `muster declare undo` did not revert.
+	// Warnings. "from_store" marks a hive that runs from its cached declaration, and "expunged"
+	// lists the sleds removed from a rack. "left_alone" counts the hives that a rollout skipped,
+	// and "left" lists the agents that `muster declare undo` did not revert.
 	case n.isField("reason", "missing", "transient_errors", "unreachable", "undeclared", "expunged", "from_store", "left", "left_alone",
 		"warning", "warnings", "unconfirmed"):
 		return screen.Warn
@@ -86,8 +83,8 @@ func (n node) severity() screen.Tone {
 }
 
 // jsonOnly reports whether the field appears only in JSON output. "features" lists the config
-// features that a hive (host) supports. Users do not need the list, because they get an "upgrade
-// this hive" error when a feature is missing.
+// features that a hive supports. Users do not need the list, because they get an "upgrade this
+// hive" error when a feature is missing.
 func (n node) jsonOnly() bool { return n.isField("features") }
 
 // worstFirst returns nodes stably sorted by decreasing severity.
@@ -157,9 +154,9 @@ func (v View) formatComposite(n node) string {
 		return ""
 	case n.children == nil: // left unparsed, such as a config
 		return screen.Cut(string(n.raw), maxRawWidth)
-	case n.isBaseboard(): // a server's hardware ID
+	case n.isBaseboard():
 		return n.field("part_number").text() + ":" + n.field("serial_number").text()
-	case n.has("agent") && n.has("reason"): // an agent (workload) that a prune request did not delete, and the reason
+	case n.has("agent") && n.has("reason"): // an agent that a prune request did not delete, and the reason
 		return n.field("agent").text() + " (" + strings.TrimSpace(n.field("reason").text()+" "+n.field("rollout").text()) + ")"
 	case n.has("from") && n.has("to") && json.Unmarshal(n.raw, &change) == nil:
 		return cmp.Or(strings.Join(Change(change, maxRawWidth/2), ", "), "same value") // "old → new" for each difference

@@ -80,8 +80,8 @@ func (n node) isZero() bool {
 	return slices.Contains([]string{"", "null", `""`, "false", "0", "[]", "{}"}, string(n.raw))
 }
 
-// isBaseboard reports whether n is a baseboard, the hardware id of a server, which is displayed as
-// the single value "part:serial".
+// isBaseboard reports whether n is a baseboard, which is displayed as the single value
+// "part:serial".
 func (n node) isBaseboard() bool {
 	return len(n.children) == 2 && n.has("part_number") && n.has("serial_number")
 }
@@ -95,7 +95,7 @@ func (n node) isStruct() bool {
 // isTable reports whether n should be displayed as a table, which holds for a non-empty list or map
 // of structs.
 func (n node) isTable() bool {
-	// "kept" lists the workloads that `muster declare prune` did not remove. As a table, the list
+	// "kept" lists the agents that `muster declare prune` did not remove. As a table, the list
 	// would appear without its field name, and [View.Rows] would omit it because it is nested. It
 	// is therefore displayed on one line after its field name.
 	if n.isField("kept") {

@@ -11,12 +11,11 @@ import (
 	"muster/wire"
 )
 
-// preview renders n, the parsed "preview" field in the reply to the dry run of a rollout. A rollout
-// is a staged change to the agents (workloads) of many hives (managed hosts), and the field groups
-// the hives that would get the same change. The result is a table with a row for each agent field
-// that a group would change, and then a summary line. Groups that the rollout would skip because of
-// an error come first. Old and new values are not truncated, because they may differ only at the
-// end.
+// preview renders n, the parsed "preview" field in the reply to the dry run of a rollout. The field
+// groups the hives that would get the same change. The result is a table with a row for each agent
+// field that a group would change, and then a summary line. Groups that the rollout would skip
+// because of an error come first. Old and new values are not truncated, because they may differ
+// only at the end.
 func (v View) preview(n node) string {
 	var rows [][]screen.Cell
 	changed, skipped := 0, 0

@@ -1,10 +1,10 @@
 // Package reply renders the JSON replies of Muster's API as text for a terminal. Start with
 // [View.Reply].
 //
-// Rendering is generic, so a new op (API operation) needs no code here. Scalar fields become "name
-// value" lines, lists of objects become tables, and empty strings and columns are omitted. Fields
-// and rows that indicate a problem are listed first. They are recognized by field names, which have
-// the same meaning in all replies; see format.go.
+// Rendering is generic, so a new op needs no code here. Scalar fields become "name value" lines,
+// lists of objects become tables, and empty strings and columns are omitted. Fields and rows that
+// indicate a problem are listed first. They are recognized by field names, which have the same
+// meaning in all replies; see format.go.
 package reply
 
 import (

@@ -21,7 +21,7 @@ var replyCases = map[string]struct {
 	of           any
 	answer, want string
 }{
-	"what is wrong is first, and names of agents mean nothing": {wire.HiveStatus{}, `{"hive":"h1","reported_at":"2030-01-01T00:00:00Z","age_ms":4100,
+	"problems come first, and agent names are not field names": {wire.HiveStatus{}, `{"hive":"h1","reported_at":"2030-01-01T00:00:00Z","age_ms":4100,
 		"in_sync":false,"features":["scalars"],"agents":{"config":{"in_sync":true,"error":""},"error":{"in_sync":true},
 		"web":{"in_sync":false,"error":"a\u001b[2J\nb","since":"2026-01-01T09:00:00Z"}}}`, `
 hive     h1
@@ -55,7 +55,7 @@ a, b and 10 more  web    paused → up
 
 12 hives would change, 1 skipped, 3 unchanged, 4 more not shown.
 `},
-	"prune says what it kept": {struct{}{}, `{"hive":"h1","pruned":["a"],"kept":[{"agent":"b","reason":"unconfirmed"},{"agent":"c","reason":"rollout","rollout":"v2"}]}`, `
+	"prune lists the agents that it kept": {struct{}{}, `{"hive":"h1","pruned":["a"],"kept":[{"agent":"b","reason":"unconfirmed"},{"agent":"c","reason":"rollout","rollout":"v2"}]}`, `
 hive    h1
 kept    b (unconfirmed); c (rollout v2)
 pruned  a

@@ -85,8 +85,7 @@ func (p Program) Serve(t *testing.T, url string) {
 	p.Start(t, "serve", "--nats", url, "--http", "127.0.0.1:0").Ready(t)
 }
 
-// InSync waits until a hive (a managed host) reports that its actual state matches its declared
-// state. flags are passed to `muster call`.
+// InSync waits until a hive is in sync. flags are passed to `muster call`.
 func (p Program) InSync(t *testing.T, hive string, flags ...string) {
 	t.Helper()
 	natstest.Eventually(t, waitTimeout, "hive "+hive+" in sync", func() bool {

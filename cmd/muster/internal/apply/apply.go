@@ -26,10 +26,9 @@ import (
 	"muster/wire"
 )
 
-// Apply is the command `muster apply`. It reads the desired state of hives (hosts) and their agents
-// (workloads), and of apps, from files. It shows how that differs from the stored state, uploads the
-// files that configs name, sends one request for each hive and app that differs, and follows the apps'
-// rollouts.
+// Apply is the command `muster apply`. It reads the desired state of hives and their agents, and of
+// apps, from files. It shows how that differs from the stored state, uploads the files that configs
+// name, sends one request for each hive and app that differs, and follows the apps' rollouts.
 type Apply struct {
 	File             cmdio.Repeated     `short:"f" required:"" placeholder:"PATH" help:"A directory of YAML and JSON files, a single file, or - for standard input. Can be repeated."`
 	Diff             bool               `aliases:"dry-run" help:"Show the changes without applying them (alias: --dry-run). The reader role may use this."`
@@ -78,7 +77,7 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	hooks := hookHives{client, map[string]bool{}}
 	set, files, err := c.readFiles(ctx, std.In, hooks)
 	if err != nil {
-		return client.ReportUnsent(ctx, io.Discard, err) // Discard: print no JSON error reply
+		return client.ReportUnsent(ctx, io.Discard, err)
 	}
 	uploads, err := checkReferences(ctx, client, set, files, hooks)
 	if err != nil {
@@ -122,7 +121,7 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 		return cmdio.UsageErrorf("--prune requires --owner, so that it removes only the apps of these files")
 	}
 	question := a.question()
-	a.confirmed = question != "" && !c.Yes && std.Attended() // Attended: stdin or stdout is a terminal
+	a.confirmed = question != "" && !c.Yes && std.Attended()
 	a.show(useTable || a.confirmed)
 	if a.confirmed {
 		if err := std.Confirm(ctx, question); err != nil {

@@ -163,7 +163,7 @@ func TestApply_AMistakeInTheMiddleChangesNothing(t *testing.T) {
 			}
 		}
 		if r := run("declare", "history", "h1"); strings.Count(r.Out, `"revision"`) != 1 || strings.Count(r.Out, `"to"`) != 2 {
-			t.Errorf("two files of a hive are not one revision: %+v", r)
+			t.Errorf("two files for one hive did not produce one revision: %+v", r)
 		}
 	})
 }

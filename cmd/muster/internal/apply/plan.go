@@ -12,9 +12,8 @@ import (
 	"muster/wire"
 )
 
-// plan is the change that `muster apply` makes to one hive (host). A hive's declaration is the
-// stored desired state of its agents (workloads). The exported fields form the line of JSON that
-// the command prints for the hive.
+// plan is the change that `muster apply` makes to one hive. The exported fields form the line of
+// JSON that the command prints for the hive.
 type plan struct {
 	Hive     string                          `json:"hive"`
 	Revision uint64                          `json:"revision"`         // the declaration's revision that compute read; apply sets it to the resulting one
@@ -61,7 +60,7 @@ func (p *plan) compute(ctx context.Context, client *caller.Client) error {
 			p.Agents[name] = wire.AgentChange{From: &from, To: new(next[name])}
 		}
 	}
-	p.preflight(ctx, client, current.Agents, next) // sets p.warnings and p.blocked
+	p.preflight(ctx, client, current.Agents, next)
 	return nil
 }
 

@@ -11,11 +11,10 @@ import (
 	"muster/wire"
 )
 
-// predict is a client-side dry run of body, a request to the declare.apply endpoint, which sets
-// several agents (workloads) of a hive (host) at once. current is the hive's stored desired state;
-// its Revision is 0 if there is none. predict returns the resulting state and config of each agent
-// in body, or the error that the endpoint would return. It checks the size of each config, but not
-// the limits on the total size of a hive's desired state.
+// predict is a client-side dry run of body, a declare.apply request. current is the hive's
+// declaration; its Revision is 0 if there is none. predict returns the resulting state and config
+// of each agent in body, or the error that the op would return. It checks the size of each config,
+// but not the limits on the total size of a declaration.
 //
 // `muster apply --diff` uses predict for read-only users. A server-side dry run has the same
 // subject as a real write, so NATS permissions cannot allow one without the other.

@@ -16,13 +16,12 @@ import (
 	"muster/wire"
 )
 
-// This file checks the configs of agents (workloads) before they are sent. A hive (host) passes
-// each config either to the built-in process runner, `muster hive --run`, or to a hook, which is a
-// shell command supplied by the operator. The client cannot tell which of the two a hive uses.
+// This file checks the configs of agents before they are sent. A hive passes each config either to
+// the runner or to a hook. The client cannot tell which of the two a hive uses.
 //
-// A plan is the change that `muster apply` makes to one hive. Its body.Agents holds every agent in
-// the input files, and its Agents holds only those that would change. A feature is an optional
-// config capability that a hive lists in its status if its Muster release supports it.
+// A plan's body.Agents holds every agent in the input files, and its Agents holds only those that
+// would change. A feature is an optional config capability that a hive lists in its status if its
+// Muster release supports it.
 
 // preflight sets the plan's warnings. It sets p.blocked, which makes apply skip the hive, if a
 // changed config needs a feature and the hive either reports that it lacks the feature or its
@@ -63,8 +62,8 @@ func checkFeatures(changed map[string]wire.AgentChange, current map[string]wire.
 		if next.State == wire.Destroyed || next.Config == current[name].Config {
 			continue
 		}
-		var running wire.Config                                        // the config that the hive is known to run; its features count as supported
-		if a := status.Agents[name]; a.InSync && a.Wanted == wire.Up { // Wanted is the desired state
+		var running wire.Config // the config that the hive is known to run; its features count as supported
+		if a := status.Agents[name]; a.InSync && a.Wanted == wire.Up {
 			running = current[name].Config
 		}
 		if missing := agentconfig.Missing(next.Config, running, status.Features); len(missing) > 0 {

@@ -24,15 +24,13 @@ import (
 	"muster/wire"
 )
 
-// Client sends the NATS requests of one command to Muster's functions (its NATS micro services),
-// each of which has a set of ops (operations). It connects on first use, so that mistakes in the
-// arguments are printed even when no NATS server is reachable. Its errors carry the process's exit
-// code; see [cli.Exit]. cli.Refused is the code for a rejected request, and cli.Fault for an
-// unexpected error.
+// Client sends the NATS requests of one command to Muster's functions. It connects on first use, so
+// that mistakes in the arguments are printed even when no NATS server is reachable. Its errors
+// carry the process's exit code; see [cli.Exit].
 type Client struct {
 	flags   connection.Flags
 	timeout time.Duration
-	// requestID is the idempotency key of all changes of the command. An id is scoped to its subject,
+	// requestID is the request id of all changes of the command. An id is scoped to its subject,
 	// and no command changes one subject twice.
 	requestID string
 	idGiven   bool        // requestID is from --id, so an earlier run may have used it
@@ -67,8 +65,8 @@ func (c *Client) Fork() *Client {
 	denied, cancelOnDenial := connection.Refusable(context.Background())
 	c = &Client{flags: c.flags, timeout: c.timeout, requestID: c.requestID, Denied: denied}
 	c.Connect = sync.OnceValue(func() (err error) {
-		// DialToAsk connects for request-reply only, without JetStream. Disable the reconnect
-		// buffer, so that a request that has timed out is not sent after a reconnect.
+		// Disable the reconnect buffer, so that a request that has timed out is not sent after a
+		// reconnect.
 		if c.nc, err = c.flags.DialToAsk(nats.Name("muster call"), nats.Timeout(2*time.Second), nats.ReconnectBufSize(-1), cancelOnDenial); err != nil {
 			return connection.DialFailed(err)
 		}

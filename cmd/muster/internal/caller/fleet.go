@@ -17,10 +17,9 @@ import (
 func (c *Client) HiveStatus(ctx context.Context, hive string) (status wire.HiveStatus, hasReported bool, err error) {
 	err = c.Request(ctx, wire.Subject(wire.Declare, "status", hive), nil, &status)
 	if !HasCode(err, wire.HiveNotDeclared) {
-		return status, status.AgeMS != nil, err // AgeMS, the age of the last report, is nil if there is none
+		return status, status.AgeMS != nil, err // AgeMS is nil if there is no report
 	}
-	// A hive can report before any desired state is stored for it. The error's details then contain
-	// its features.
+	// A hive can report before it has a declaration. The error's details then contain its features.
 	features, hasReported := c.ErrorBody(err).Details["features"].([]any)
 	for _, f := range features {
 		status.Features = append(status.Features, fmt.Sprint(f))

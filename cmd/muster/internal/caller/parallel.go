@@ -10,11 +10,11 @@ import (
 	"muster/wire"
 )
 
-// This file sends requests for many hives (managed hosts) in parallel.
+// This file sends requests for many hives in parallel.
 
 const (
-	// MaxInFlight is the number of concurrent requests. It is high enough for a replica (Muster
-	// server process) to batch its writes, and far below the number at which it replies Busy.
+	// MaxInFlight is the number of concurrent requests. It is high enough for a replica to batch
+	// its writes, and far below the number at which it replies Busy.
 	MaxInFlight = 16
 	// maxUnavailable is the number of consecutive "unavailable" errors after which the remaining
 	// hives are skipped. It exceeds MaxInFlight, the most requests that the crash of one replica
@@ -25,11 +25,11 @@ const (
 // ForEachHive calls do concurrently for the indexes 0 to n-1, and returns the error for each index.
 //
 // It skips the remaining indexes, with an error for each, once ctx is cancelled, NATS has denied a
-// Request for lack of permission (which cancels c.Denied), or maxUnavailable calls in a row failed
+// request for lack of permission (which cancels c.Denied), or maxUnavailable calls in a row failed
 // as unavailable. Calls in flight are never cancelled, so that their outcome is known.
 func (c *Client) ForEachHive(ctx context.Context, n int, do func(ctx context.Context, i int) error) []error {
 	outcome := wire.NotApplied // tells the user whether a skipped hive was changed
-	if c.idGiven {             // an earlier run with the same --id (idempotency key) may have changed the hive
+	if c.idGiven {             // an earlier run with the same --id may have changed the hive
 		outcome = wire.Unknown
 	}
 	skipError := func(code int, reason string) error {

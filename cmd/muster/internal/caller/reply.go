@@ -25,8 +25,8 @@ func replyError(reply *nats.Msg) error {
 		var body struct {
 			wire.ErrorBody
 			// Only JetStream publish acknowledgements have these fields. An acknowledgement from
-			// the triggers stream, which queues asynchronous requests, is expected. One from any
-			// other stream means that the stream's subjects overlap Muster's.
+			// the triggers stream is expected. One from any other stream means that the stream's
+			// subjects overlap Muster's.
 			Stream       string `json:"stream"`
 			PublishError struct {
 				Code int `json:"code"`

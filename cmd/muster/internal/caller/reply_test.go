@@ -43,22 +43,22 @@ func TestOutcome(t *testing.T) {
 		}
 	}
 	if err := replyError(&nats.Msg{Data: []byte(`{"stream":"MUSTER_TRIGGERS","seq":7}`)}); err != nil {
-		t.Errorf("a trigger that was taken: %v", err)
+		t.Errorf("an accepted trigger: %v", err)
 	}
 	if err := replyError(&nats.Msg{Data: []byte(`{"stream":"THEIRS","seq":7}`)}); exitOf(err) != cli.Fault || !strings.Contains(err.Error(), "THEIRS") {
-		t.Errorf("a request that a stream took: %v", err)
+		t.Errorf("a request that a stream intercepted: %v", err)
 	}
 	for body, want := range map[string]int{
 		`{"error":{"code":503,"err_code":10023,"description":"insufficient resources"},"stream":"MUSTER_TRIGGERS","seq":0}`: cli.Unavailable,
 		`{"error":{"code":400,"err_code":10054,"description":"message size exceeds maximum allowed"},"seq":0}`:              cli.Refused,
 	} {
 		if got := exitOf(replyError(&nats.Msg{Data: []byte(body)})); got != want {
-			t.Errorf("a trigger that was not taken: exit %d, want %d: %s", got, want, body)
+			t.Errorf("a rejected trigger: exit %d, want %d: %s", got, want, body)
 		}
 	}
 	odd := &nats.Msg{Header: nats.Header{wire.HeaderErrorCode: {"302"}}}
 	if got := exitOf(replyError(odd)); got != cli.Fault {
-		t.Errorf("an error that nobody knows: exit %d, want %d", got, cli.Fault)
+		t.Errorf("an unknown error: exit %d, want %d", got, cli.Fault)
 	}
 }
 

@@ -35,7 +35,7 @@ func PrintJSON(out io.Writer, text []byte) {
 	}
 	var b strings.Builder
 	for _, r := range string(text) {
-		if screen.Acts(r) && r != '\n' && r != '\t' { // Acts reports whether a terminal may interpret r
+		if screen.Acts(r) && r != '\n' && r != '\t' {
 			fmt.Fprintf(&b, `\u%04x`, r)
 		} else {
 			b.WriteRune(r)

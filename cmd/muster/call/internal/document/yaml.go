@@ -80,7 +80,7 @@ func (d *Document) write(n *yaml.Node, t reflect.Type, path string, depth int) e
 		if content, err = d.mappingPairs(n, depth); err != nil {
 			return err
 		}
-		if isConfig(t) { // a workload's free-form config has no Go struct, so infer a type from its keys
+		if isConfig(t) { // an agent's free-form config has no Go struct, so infer a type from its keys
 			t = configType(t, content)
 		} else if depth == 0 && kindOf(t) == reflect.Struct {
 			content = withoutExtensions(content)
@@ -167,8 +167,7 @@ func withoutExtensions(pairs []*yaml.Node) (kept []*yaml.Node) {
 	return kept
 }
 
-// writeString appends scalar n to d.JSON as a JSON string. checkPlain rejects an unquoted scalar
-// with a misplaced invisible character, such as a no-break space.
+// writeString appends scalar n to d.JSON as a JSON string.
 func (d *Document) writeString(n *yaml.Node) (err error) {
 	if err := checkPlain(n); err != nil {
 		return err

@@ -27,9 +27,9 @@ func runWithStdout(t *testing.T, stdout *os.File, args ...string) (code int, std
 	return cmd.ProcessState.ExitCode(), errOutput.String()
 }
 
-// A command's output may be the only copy of a lease ID, a dead-lettered trigger or a user's
-// permissions, so a failure to write the output must be reported.
-func TestPrinter_AnswerThatIsLostIsAFaultWithItsReason(t *testing.T) {
+// A command's output may be the only copy of a lease ID, a dead letter or a user's permissions, so
+// a failure to write the output must be reported.
+func TestStdout_FailedWriteIsAFault(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 		if err != nil {
@@ -45,25 +45,25 @@ func TestPrinter_AnswerThatIsLostIsAFaultWithItsReason(t *testing.T) {
 			{"--help"}, {"--version"}, {"call", "--help"}, {"asyncapi"}, {"perms"}, {"perms", "--out", t.TempDir()}, {"topology"},
 			{"topology", "--format", "nack"},
 			{"call", "resolve.register.web.w1", `{"address":"127.0.0.1:80"}`, "--nats", node.URL()},
-			{"call", "declare.view.h1", `{"none":1}`, "--nats", node.URL()}, // refused, and nobody learns it
+			{"call", "declare.view.h1", `{"none":1}`, "--nats", node.URL()}, // the error reply cannot be printed either
 			{"watch", "hive", "h1", "--nats", node.URL()}, {"watch", "rack", "r1", "--nats", node.URL()}, {"watch", "service", "web", "--nats", node.URL()},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			var errs clitest.Output
 			code := muster(ctx, args, cli.Streams{Out: full, Err: &errs})
 			if ctx.Err() != nil {
-				t.Errorf("muster %s > /dev/full does not end by itself", strings.Join(args, " "))
+				t.Errorf("muster %s > /dev/full does not exit", strings.Join(args, " "))
 			}
 			cancel()
-			said := errs.String()
-			if code != cli.Fault || strings.Count(said, "\n") != 1 || !strings.Contains(said, "no space left on device") {
-				t.Errorf("muster %s > /dev/full: exit %d and %q", strings.Join(args, " "), code, said)
+			stderr := errs.String()
+			if code != cli.Fault || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "no space left on device") {
+				t.Errorf("muster %s > /dev/full: exit %d and %q", strings.Join(args, " "), code, stderr)
 			}
 		}
 	})
 }
 
-func TestPrinter_WhoReadsNoFurtherHearsNothing(t *testing.T) {
+func TestStdout_BrokenPipeFailsSilently(t *testing.T) {
 	t.Parallel()
 	read, write, err := os.Pipe()
 	if err != nil {
@@ -71,13 +71,13 @@ func TestPrinter_WhoReadsNoFurtherHearsNothing(t *testing.T) {
 	}
 	defer write.Close()
 	read.Close()
-	natstest.Eventually(t, waitTimeout, "nobody reads", func() bool { // a process that is just being started holds a copy of that end
+	natstest.Eventually(t, waitTimeout, "the pipe has no reader", func() bool { // a process that is starting may still hold a copy of the read end
 		_, err := write.WriteString("\n")
 		return err != nil
 	})
 	for _, command := range []string{"asyncapi", "perms", "--help"} {
-		if code, said := runWithStdout(t, write, command); code == cli.OK || said != "" { // it died of SIGPIPE, as cat does
-			t.Errorf("muster %s: exit %d and %q", command, code, said)
+		if code, stderr := runWithStdout(t, write, command); code == cli.OK || stderr != "" { // it died of SIGPIPE, as cat does
+			t.Errorf("muster %s: exit %d and %q", command, code, stderr)
 		}
 	}
 }
