@@ -1,5 +1,4 @@
-// Package app is the function that manages apps. An app is one agent (workload) that runs on every hive
-// (managed host) with certain labels. Start with [New].
+// Package app is the function that manages apps. Start with [New].
 //
 // An op only changes the app's record. A reconcile loop on the preferred writer then compares all apps
 // with the hives, and makes the changes through the declare and rollout functions. Package machine

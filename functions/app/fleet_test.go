@@ -28,9 +28,9 @@ func observeWeb(declaration, report string) (*machine.App, machine.Observation) 
 
 func TestMalformedDeclarations_AreUnhealthyAndDoNotStopOtherHives(t *testing.T) {
 	const config wire.Config = `{"a":1}`
-	for record, verdict := range malformed.Declarations(string(config)) {
+	for record, want := range malformed.Declarations(string(config)) {
 		a, o := observeWeb(record, `{"wanted_revision":1,"agents":{"web":{"state":"up","config_hash":"`+config.Hash()+`"}}}`)
-		isUp := verdict == malformed.Up
+		isUp := want == malformed.Up
 		if s := machine.Status(a, o); o.Hives[0].Unreadable == isUp || (s.Counts[wire.AppHiveUnhealthy] == 1) == isUp {
 			t.Errorf("%s: %+v", record, s.Agents)
 		}

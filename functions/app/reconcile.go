@@ -190,7 +190,7 @@ func (f *function) writeHives(ctx context.Context, app string, writes []machine.
 	return failure
 }
 
-// withProblem sets the problem that the app's status shows. Overload and lost races pass by themselves.
+// withProblem sets the problem that the app's status shows. Overload and lost races are transient.
 func withProblem(a *machine.App, err error) *machine.App {
 	if err == nil {
 		a.Problem = ""

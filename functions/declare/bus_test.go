@@ -23,7 +23,7 @@ import (
 	"muster/wire"
 )
 
-// testService is the declare service running against a real NATS server.
+// testService is the declare function running against a real NATS server.
 type testService struct {
 	nc     *nats.Conn
 	wanted jetstream.KeyValue
@@ -119,7 +119,7 @@ func (s testService) panics(t *testing.T) (n float64) {
 	return n
 }
 
-func TestBus_TheWayThrough(t *testing.T) {
+func TestBus_OpsEndToEnd(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := serve(t)
 		for _, c := range []struct{ subject, body, want string }{
@@ -151,8 +151,8 @@ func TestBus_TheWayThrough(t *testing.T) {
 	})
 }
 
-// A typo never becomes an unconditional write.
-func TestTyposAreRefused(t *testing.T) {
+// A misspelled field must not turn a conditional write into an unconditional one.
+func TestMisspelledFieldsAreRejected(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := serve(t)
 		s.request(t, "muster.declare.set.h.a", `{"state":"up"}`)
@@ -185,13 +185,13 @@ func TestTyposAreRefused(t *testing.T) {
 			}
 		}
 		if after, now := s.stored(t, "h"); after != before || now != revision {
-			t.Errorf("one of them was written: %s at %d", after, now)
+			t.Errorf("a rejected request was written: %s at %d", after, now)
 		}
 	})
 }
 
-// A config is kept as it was sent, but for its spaces, and shown to whoever reads the declaration.
-func TestConfig_IsKeptAsItWasSent(t *testing.T) {
+// A config is stored as it was sent, apart from whitespace, and is included in replies.
+func TestConfig_IsStoredVerbatim(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := serve(t)
 		const config = `{"n":1.50,"big":9007199254740993,"no":null,"":"","text":"\u00e9 \/ <a>","list":[{"state":"up"},{}]}`
@@ -219,13 +219,13 @@ func TestConfig_IsKeptAsItWasSent(t *testing.T) {
 			}
 		}
 		if after, now := s.stored(t, "h"); after != before || now != revision {
-			t.Errorf("one of them was written: %s at %d", after, now)
+			t.Errorf("a rejected request was written: %s at %d", after, now)
 		}
 	})
 }
 
-// In a real bucket, written by hand as an operator would.
-func TestUnknownMembersStayInTheBucket(t *testing.T) {
+// The record is written directly to a real bucket, as an operator would write it.
+func TestUnknownFieldsArePreservedInTheBucket(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := serve(t)
 		const rest = `,"n":9007199254740993,"by":{"x":[1.0, 2]}}`
@@ -257,32 +257,32 @@ func TestUnknownMembersStayInTheBucket(t *testing.T) {
 
 var replaces = regexp.MustCompile(`,"replaces":[0-9]+`)
 
-// Against a real max_payload.
+// The limit is the max_payload of a real server.
 func TestRecordUpToMaxPayload(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := serve(t, natstest.MaxPayload(64<<10))
 		const limit = 48 << 10
-		var refused wire.ErrorBody
+		var rejected wire.ErrorBody
 		agents := 0
-		for refused.Code == "" { // 20 at a time, until they do not fit
+		for rejected.Code == "" { // 20 at a time, until they do not fit
 			var members []string
 			for i := range 20 {
 				members = append(members, fmt.Sprintf(`"a%04d%s":{"state":"up"}`, agents+i, strings.Repeat("x", 50)))
 			}
-			_, refused = s.request(t, "muster.declare.apply.big", `{"agents":{`+strings.Join(members, ",")+`}}`)
+			_, rejected = s.request(t, "muster.declare.apply.big", `{"agents":{`+strings.Join(members, ",")+`}}`)
 			agents += 20
 		}
 		agents -= 20
-		size, _ := refused.Details["size"].(float64)
-		if refused.Code != wire.TooLarge || refused.Details["limit"] != float64(limit) || size <= limit {
-			t.Fatalf("%+v", refused)
+		size, _ := rejected.Details["size"].(float64)
+		if rejected.Code != wire.TooLarge || rejected.Details["limit"] != float64(limit) || size <= limit {
+			t.Fatalf("%+v", rejected)
 		}
 		record, _ := s.stored(t, "big")
 		if n := strings.Count(record, "state"); n != agents || agents < 400 {
 			t.Errorf("%d agents are stored, %d were accepted", n, agents)
 		}
 		if got, e := s.request(t, "muster.declare.set.big.a0000"+strings.Repeat("x", 50), `{"state":"destroyed"}`); e.Code != "" {
-			t.Errorf("change one that is there: %.200s", got)
+			t.Errorf("changing an existing agent: %.200s", got)
 		}
 		if got, e := s.request(t, "muster.declare.create.small.a", `{"state":"up"}`); e.Code != "" {
 			t.Errorf("a small new hive: %.200s", got)
@@ -296,7 +296,7 @@ func TestRecordUpToMaxPayload(t *testing.T) {
 	})
 }
 
-// Nothing that is sent to any endpoint of declare can be anything but refused or served.
+// Every endpoint either serves or rejects each body, and never panics.
 func TestEveryBodyToEveryEndpoint(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := serve(t)
@@ -328,15 +328,15 @@ func TestEveryBodyToEveryEndpoint(t *testing.T) {
 			}
 			bodies = append(bodies, string(b), `{"state":"`+string(b)+`"}`)
 		}
-		lawful := map[string][]string{ // what an endpoint may serve of all this
+		validBodies := map[string][]string{ // the bodies that each endpoint may accept
 			"set.h.a": nil, "create.h.a": nil, "apply.h": {`{"agents":{}}`},
 			"view.h": {"", "{}"}, "status.h": {"", "{}"}, "schema": {"", "{}"},
 			"list": {"", "{}", `{"limit":null}`, `{"after":null}`},
 		}
-		for _, op := range slices.Sorted(maps.Keys(lawful)) {
+		for _, op := range slices.Sorted(maps.Keys(validBodies)) {
 			for _, body := range bodies {
 				got, e := s.request(t, "muster.declare."+op, body)
-				if want := slices.Contains(lawful[op], body); want != (e.Code == "") || !want && e.Code != wire.InvalidRequest {
+				if want := slices.Contains(validBodies[op], body); want != (e.Code == "") || !want && e.Code != wire.InvalidRequest {
 					t.Errorf("%s %.60q: %.200s", op, body, got)
 				}
 			}
@@ -348,7 +348,7 @@ func TestEveryBodyToEveryEndpoint(t *testing.T) {
 			t.Errorf("%v panics", n)
 		}
 		if value, revision := s.stored(t, "h"); revision != before {
-			t.Errorf("something was written: %s", value)
+			t.Errorf("a request was written: %s", value)
 		}
 	})
 }

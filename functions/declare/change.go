@@ -9,9 +9,7 @@ import (
 	"muster/wire"
 )
 
-// This file holds the rules for changing a declaration, which is the desired state of the agents
-// (workloads) on one hive (host). A document is a decoded declaration, and its revision is the one
-// that its key has in a NATS KV bucket. The file performs no I/O. Start with applyChanges.
+// This file holds the rules for changing a declaration, and does no I/O. Start with applyChanges.
 
 // change is a requested modification of one agent.
 type change struct {

@@ -7,46 +7,46 @@ import (
 	"muster/wire"
 )
 
-func TestRedeclare(t *testing.T) {
+func TestApplyChanges(t *testing.T) {
 	for name, c := range map[string]struct {
-		before  string // "": the hive is not declared
-		changes []change
-		after   string // "": as it was
-		refused wire.Code
+		before   string // "": the hive is not declared
+		changes  []change
+		after    string // "": unchanged
+		rejected wire.Code
 	}{
-		"the first declaration makes the record": {
+		"the first change creates the record": {
 			"", []change{setTo("atlas", wire.Up)}, `{"agents":{"atlas":{"state":"up"}}}`, "",
 		},
-		"a record without agents is a first declaration too": {
+		"an agent is added to a record without agents": {
 			`{}`, []change{setTo("atlas", wire.Up)}, `{"agents":{"atlas":{"state":"up"}}}`, "",
 		},
-		"declaring one preserves every other": {
+		"setting an agent preserves the others": {
 			`{"agents":{"a":{"state":"up"},"b":{"state":"paused"},"c":{"state":"destroyed"},"d":{"state":"offline"}}}`,
 			[]change{setTo("e", wire.Up)},
 			`{"agents":{"a":{"state":"up"},"b":{"state":"paused"},"c":{"state":"destroyed"},"d":{"state":"offline"},"e":{"state":"up"}}}`, "",
 		},
-		"declaring one replaces only its own": {
+		"setting an agent replaces only its entry": {
 			`{"agents":{"a":{"state":"up"},"b":{"state":"up"},"c":{"state":"up"}}}`,
 			[]change{setTo("b", wire.Paused)},
 			`{"agents":{"a":{"state":"up"},"b":{"state":"paused"},"c":{"state":"up"}}}`, "",
 		},
-		"declaring what is declared changes nothing": {
+		"setting the current state is a no-op": {
 			`{"agents":{"a":{"state":"up"}}}`, []change{setTo("a", wire.Up)}, "", "",
 		},
 		"names differ by case": {
 			`{"agents":{"Atlas":{"state":"up"}}}`, []change{setTo("atlas", wire.Paused)},
 			`{"agents":{"Atlas":{"state":"up"},"atlas":{"state":"paused"}}}`, "",
 		},
-		"destroyed to up is refused": {
+		"destroyed to up is rejected": {
 			`{"agents":{"a":{"state":"destroyed"}}}`, []change{setTo("a", wire.Up)}, "", wire.AgentDestroyed,
 		},
-		"destroyed to offline is refused": {
+		"destroyed to offline is rejected": {
 			`{"agents":{"a":{"state":"destroyed"}}}`, []change{setTo("a", wire.Offline)}, "", wire.AgentDestroyed,
 		},
-		"destroyed to paused is refused": {
+		"destroyed to paused is rejected": {
 			`{"agents":{"a":{"state":"destroyed"}}}`, []change{setTo("a", wire.Paused)}, "", wire.AgentDestroyed,
 		},
-		"destroyed to destroyed is no transition": {
+		"destroyed to destroyed is a no-op": {
 			`{"agents":{"a":{"state":"destroyed"}}}`, []change{setTo("a", wire.Destroyed)}, "", "",
 		},
 		"a destroyed agent does not block another": {
@@ -60,15 +60,15 @@ func TestRedeclare(t *testing.T) {
 			`{"agents":{"a":{"state":"destroyed"}}}`, []change{createAs("a", wire.Paused)},
 			`{"agents":{"a":{"state":"paused","replaces":7}}}`, "",
 		},
-		"create over an agent that was created over another": {
+		"create over a recreated agent": {
 			`{"agents":{"a":{"replaces":3,"state":"destroyed","x":1}}}`, []change{createAs("a", wire.Up)},
 			`{"agents":{"a":{"replaces":7,"state":"up","x":1}}}`, "",
 		},
-		"create over what was put there by hand": {
+		"create over a manually written entry": {
 			`{"agents":{"a":{ "state" : "destroyed", "replaces" : "me" }}}`, []change{createAs("a", wire.Up)},
 			`{"agents":{"a":{ "state" : "up", "replaces" : 7 }}}`, "",
 		},
-		"what an agent replaces stays with it": {
+		"a state change preserves replaces": {
 			`{"agents":{"a":{"state":"up","replaces":3}}}`, []change{setTo("a", wire.Destroyed)},
 			`{"agents":{"a":{"state":"destroyed","replaces":3}}}`, "",
 		},
@@ -80,41 +80,41 @@ func TestRedeclare(t *testing.T) {
 		"create leaves an agent that is not destroyed exactly as it was": {
 			`{"agents":{"a":{ "state" : "up", "cpu":2 }}}`, []change{createAs("a", wire.Paused)}, "", "",
 		},
-		"create does not even destroy one": {
+		"create does not destroy an existing agent": {
 			`{"agents":{"a":{"state":"up"}}}`, []change{createAs("a", wire.Destroyed)}, "", "",
 		},
-		"create touches nobody else": {
+		"create preserves the other agents": {
 			`{"agents":{"a":{"state":"up"},"c":{"state":"destroyed","x":1}},"note":1e2}`, []change{createAs("b", wire.Up)},
 			`{"agents":{"a":{"state":"up"},"b":{"state":"up"},"c":{"state":"destroyed","x":1}},"note":1e2}`, "",
 		},
-		"create refuses an agent that cannot be read": {
+		"create rejects an unreadable agent": {
 			`{"agents":{"a":{"state":"banana"}}}`, []change{createAs("a", wire.Up)}, "", wire.CorruptRecord,
 		},
-		"an agent with an unknown state is not written over": {
+		"an agent with an unknown state is not overwritten": {
 			`{"agents":{"a":{"state":"banana"}}}`, []change{setTo("a", wire.Up)}, "", wire.CorruptRecord,
 		},
-		"an agent with an unknown state is not even destroyed": {
+		"an agent with an unknown state is not destroyed": {
 			`{"agents":{"a":{"state":"banana"}}}`, []change{setTo("a", wire.Destroyed)}, "", wire.CorruptRecord,
 		},
-		"an agent with an unknown state holds up no other": {
+		"an agent with an unknown state does not block another": {
 			`{"agents":{"a":{"state":"banana","x":[1, 2]},"b":{"state":"up"}}}`, []change{setTo("b", wire.Paused), createAs("c", wire.Up)},
 			`{"agents":{"a":{"state":"banana","x":[1, 2]},"b":{"state":"paused"},"c":{"state":"up"}}}`, "",
 		},
-		"many at once, new ones and old ones": {
+		"a batch adds and changes agents": {
 			`{"agents":{"b":{"state":"up"},"d":{"state":"up"}}}`,
 			[]change{setTo("a", wire.Up), setTo("b", wire.Offline), setTo("c", wire.Paused), setTo("d", wire.Up), setTo("e", wire.Destroyed)},
 			`{"agents":{"a":{"state":"up"},"b":{"state":"offline"},"c":{"state":"paused"},"d":{"state":"up"},"e":{"state":"destroyed"}}}`, "",
 		},
-		"many at once change nothing when all is so already": {
+		"a batch of current states is a no-op": {
 			`{"agents":{"a":{"state":"up"},"b":{"state":"destroyed"}}}`, []change{setTo("a", wire.Up), setTo("b", wire.Destroyed)}, "", "",
 		},
-		"none at once change nothing": {`{"agents":{"a":{"state":"up"}}}`, nil, "", ""},
-		"none at once make no record": {"", nil, "", ""},
-		"many at once are all refused for one destroyed": {
+		"an empty batch is a no-op":        {`{"agents":{"a":{"state":"up"}}}`, nil, "", ""},
+		"an empty batch creates no record": {"", nil, "", ""},
+		"one destroyed agent fails the whole batch": {
 			`{"agents":{"b":{"state":"up"},"c":{"state":"destroyed"}}}`,
 			[]change{setTo("a", wire.Up), setTo("b", wire.Paused), setTo("c", wire.Up), setTo("d", wire.Up)}, "", wire.AgentDestroyed,
 		},
-		"many at once are all refused for one that cannot be read": {
+		"one unreadable agent fails the whole batch": {
 			`{"agents":{"b":{"state":"up"},"c":7}}`,
 			[]change{setTo("a", wire.Up), setTo("b", wire.Paused), setTo("c", wire.Up)}, "", wire.CorruptRecord,
 		},
@@ -127,8 +127,8 @@ func TestRedeclare(t *testing.T) {
 			if err != nil {
 				code = wire.AsError(err).Code
 			}
-			if code != c.refused || changed != (c.after != "") {
-				t.Fatalf("changed %v, error %v; want changed %v, code %q", changed, err, c.after != "", c.refused)
+			if code != c.rejected || changed != (c.after != "") {
+				t.Fatalf("changed %v, error %v; want changed %v, code %q", changed, err, c.after != "", c.rejected)
 			}
 			want := c.after
 			if want == "" {
@@ -138,17 +138,17 @@ func TestRedeclare(t *testing.T) {
 				t.Errorf("record\n got %s\nwant %s", encodeString(got), want)
 			}
 			if encodeString(d) != base {
-				t.Errorf("the document others read was changed to %s", encodeString(d))
+				t.Errorf("the shared document was modified: %s", encodeString(d))
 			}
-			if again, changed, err := applyToCopy(got, largeLimit, c.changes...); err == nil && c.refused == "" && (changed || encodeString(again) != want) {
-				t.Errorf("the same again makes it %s", encodeString(again))
+			if again, changed, err := applyToCopy(got, largeLimit, c.changes...); err == nil && c.rejected == "" && (changed || encodeString(again) != want) {
+				t.Errorf("repeating the changes gives %s", encodeString(again))
 			}
 		})
 	}
 }
 
-// Every state and none, moved to every state, by set and by create.
-func TestRedeclare_EveryTransition(t *testing.T) {
+// Both set and create are checked from every state, and from an absent agent, to every state.
+func TestApplyChanges_EveryTransition(t *testing.T) {
 	for _, fresh := range []bool{false, true} {
 		for _, from := range append(wire.States(), "") {
 			for _, to := range wire.States() {
@@ -156,16 +156,16 @@ func TestRedeclare_EveryTransition(t *testing.T) {
 				if from != "" {
 					before = `{"agents":{"a":{"state":"` + string(from) + `"},"m":{"state":"up"}}}`
 				}
-				want, refused := to, false
+				want, rejected := to, false
 				switch {
 				case from == "":
 				case fresh && from != wire.Destroyed:
 					want = from
 				case !fresh && from == wire.Destroyed && to != wire.Destroyed:
-					want, refused = from, true
+					want, rejected = from, true
 				}
 				got, changed, err := applyToCopy(mustDecode(t, before), largeLimit, change{agent: "a", state: to, isCreate: fresh})
-				if (err != nil) != refused || refused && wire.AsError(err).Code != wire.AgentDestroyed {
+				if (err != nil) != rejected || rejected && wire.AsError(err).Code != wire.AgentDestroyed {
 					t.Errorf("create %v, %q to %s: %v", fresh, from, to, err)
 				}
 				if changed != (want != from) || agentStates(got) != "a:"+string(want)+" m:up" {
@@ -176,7 +176,7 @@ func TestRedeclare_EveryTransition(t *testing.T) {
 	}
 }
 
-func TestRedeclare_RefusalNamesTheAgent(t *testing.T) {
+func TestApplyChanges_ErrorNamesTheAgent(t *testing.T) {
 	d := mustDecode(t, `{"agents":{"gone":{"state":"destroyed"},"odd":{"state":"banana"}}}`)
 	for _, c := range []struct {
 		agent string
@@ -189,8 +189,8 @@ func TestRedeclare_RefusalNamesTheAgent(t *testing.T) {
 	}
 }
 
-// A refused change must leave the document as it was in every respect, since others of its group go on with it.
-func TestRedeclare_RefusedLeavesTheAccountsAlone(t *testing.T) {
+// A rejected change must leave the document unmodified, because the rest of its batch uses it.
+func TestApplyChanges_RejectionLeavesTheDocumentUnmodified(t *testing.T) {
 	d := codec.Clone(mustDecode(t, `{"agents":{"a":{"state":"up"},"b":{"state":"destroyed"},"c":{"state":"paused","x":1}},"y":2}`))
 	size, room, count, base := d.size, d.headroom, len(d.agents), encodeString(d)
 	for name, changes := range map[string][]change{
@@ -205,18 +205,18 @@ func TestRedeclare_RefusedLeavesTheAccountsAlone(t *testing.T) {
 			t.Fatalf("%s: changed %v, %v", name, changed, err)
 		}
 		if d.size != size || d.headroom != room || len(d.agents) != count || encodeString(d) != base {
-			t.Errorf("%s: the document is another one", name)
+			t.Errorf("%s: the document was modified", name)
 		}
 	}
 }
 
-func TestStates_LongestIsTheEnd(t *testing.T) {
+func TestStateHeadroom_CoversADestroy(t *testing.T) {
 	for _, s := range wire.States() {
 		if stateHeadroom(s) < 0 || stateHeadroom(s) != len(longestState)-len(s) {
-			t.Errorf("an agent that is %s is said to grow by %d", s, stateHeadroom(s))
+			t.Errorf("an agent that is %s has a headroom of %d", s, stateHeadroom(s))
 		}
 	}
 	if !slices.Contains(wire.States(), longestState) || stateHeadroom(wire.Destroyed) != 0 {
-		t.Errorf("the longest state is %q: the room that is kept is for destroying", longestState)
+		t.Errorf("the longest state is %q, but the headroom is reserved for destroying", longestState)
 	}
 }

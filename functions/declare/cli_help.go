@@ -7,8 +7,7 @@ import (
 )
 
 // This file holds the help texts and examples of the `muster declare` subcommands. The CLI
-// generates one subcommand per op (operation), with a flag for each request field. A hive is a
-// managed host, and an agent is a workload on a hive.
+// generates one subcommand per op, with a flag for each request field.
 
 // agentHelp is the flag help shared by set and create.
 var agentHelp = map[string]string{

@@ -10,13 +10,11 @@ import (
 	"muster/wire"
 )
 
-// This file validates, patches and compares agent configs. An agent is a workload on a hive (a
-// managed host), and its config is a JSON object for the program that runs it. A hive shows which
-// config it runs by reporting the hash of the config's stored bytes. Storing the same JSON value
-// with different bytes would make the agent appear out of date, so a config is not rewritten unless
-// its value changes.
+// This file validates, patches and compares agent configs. A hive shows which config it runs by
+// reporting the hash of the config's stored bytes. Storing the same JSON value with different bytes
+// would make the agent appear out of date, so a config is not rewritten unless its value changes.
 
-// parseChange validates the desired state, config and patch (a JSON merge patch of the config) that
+// parseChange validates the desired state, config and patch that
 // a request gives for one agent. prefix is the path of those fields in the request, such as
 // "agents.web.", for error messages. The state may be omitted if there is a config or a patch.
 func parseChange(name, prefix string, a wire.Agent) (c change, err error) {

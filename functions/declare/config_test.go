@@ -15,27 +15,27 @@ func withConfig(c change, config string) change {
 	return c
 }
 
-func TestConfig_StaysIsReplacedAndIsRemoved(t *testing.T) {
+func TestConfig_IsKeptReplacedOrRemoved(t *testing.T) {
 	const web = `{"state":"up","config":{"command":["./web"],"n":1.0}}`
 	for name, c := range map[string]struct {
 		before string // the agent; "" for none
 		change change
-		after  string // "": as it was
+		after  string // "": unchanged
 	}{
-		"a new agent has it behind its state":        {"", withConfig(setTo("a", wire.Up), `{"n":1.0}`), `{"state":"up","config":{"n":1.0}}`},
-		"a new agent without one":                    {"", withConfig(setTo("a", wire.Up), `{}`), `{"state":"up"}`},
-		"left out, what is stored stays":             {web, setTo("a", wire.Paused), `{"state":"paused","config":{"command":["./web"],"n":1.0}}`},
-		"also when the agent is destroyed":           {web, setTo("a", wire.Destroyed), `{"state":"destroyed","config":{"command":["./web"],"n":1.0}}`},
-		"another one for the same state is a change": {web, withConfig(setTo("a", wire.Up), `{"n":2}`), `{"state":"up","config":{"n":2}}`},
-		"the same one is none":                       {web, withConfig(setTo("a", wire.Up), `{"command":["./web"],"n":1.0}`), ""},
-		"an empty one removes it":                    {web, withConfig(setTo("a", wire.Up), `{}`), `{"state":"up"}`},
-		"to remove none is no change":                {`{"state":"up"}`, withConfig(setTo("a", wire.Up), `{}`), ""},
-		"create leaves one that is there alone":      {web, withConfig(createAs("a", wire.Paused), `{"n":2}`), ""},
-		"create over a destroyed one begins without": {`{"state":"destroyed","config":{"n":1}}`, createAs("a", wire.Up), `{"state":"up","replaces":7}`},
-		"create over a destroyed one has its own":    {`{"state":"destroyed","config":{"n":1}}`, withConfig(createAs("a", wire.Up), `{"n":2}`), `{"state":"up","replaces":7,"config":{"n":2}}`},
-		"members of others stay where they are":      {`{"x":[1, 2],"state":"up","y":1e2}`, withConfig(setTo("a", wire.Paused), `{"n":2}`), `{"x":[1, 2],"state":"paused","config":{"n":2},"y":1e2}`},
-		"one put there twice by hand counts as none": {`{"config":{"a":1},"state":"up","config":{"b":1}}`, withConfig(setTo("a", wire.Up), `{"n":2}`), `{"state":"up","config":{"n":2}}`},
-		"one that is no object is kept until then":   {`{"config":7,"state":"up"}`, setTo("a", wire.Paused), `{"config":7,"state":"paused"}`},
+		"a new agent's config follows its state":                      {"", withConfig(setTo("a", wire.Up), `{"n":1.0}`), `{"state":"up","config":{"n":1.0}}`},
+		"a new agent without a config":                                {"", withConfig(setTo("a", wire.Up), `{}`), `{"state":"up"}`},
+		"an omitted config keeps the stored one":                      {web, setTo("a", wire.Paused), `{"state":"paused","config":{"command":["./web"],"n":1.0}}`},
+		"a destroy keeps the config":                                  {web, setTo("a", wire.Destroyed), `{"state":"destroyed","config":{"command":["./web"],"n":1.0}}`},
+		"a new config with the same state is a change":                {web, withConfig(setTo("a", wire.Up), `{"n":2}`), `{"state":"up","config":{"n":2}}`},
+		"the same config is a no-op":                                  {web, withConfig(setTo("a", wire.Up), `{"command":["./web"],"n":1.0}`), ""},
+		"an empty config removes the stored one":                      {web, withConfig(setTo("a", wire.Up), `{}`), `{"state":"up"}`},
+		"removing an absent config is a no-op":                        {`{"state":"up"}`, withConfig(setTo("a", wire.Up), `{}`), ""},
+		"create does not change an existing agent":                    {web, withConfig(createAs("a", wire.Paused), `{"n":2}`), ""},
+		"create does not inherit a destroyed agent's config":          {`{"state":"destroyed","config":{"n":1}}`, createAs("a", wire.Up), `{"state":"up","replaces":7}`},
+		"create over a destroyed agent sets its config":               {`{"state":"destroyed","config":{"n":1}}`, withConfig(createAs("a", wire.Up), `{"n":2}`), `{"state":"up","replaces":7,"config":{"n":2}}`},
+		"unknown fields keep their position":                          {`{"x":[1, 2],"state":"up","y":1e2}`, withConfig(setTo("a", wire.Paused), `{"n":2}`), `{"x":[1, 2],"state":"paused","config":{"n":2},"y":1e2}`},
+		"a duplicated config counts as absent":                        {`{"config":{"a":1},"state":"up","config":{"b":1}}`, withConfig(setTo("a", wire.Up), `{"n":2}`), `{"state":"up","config":{"n":2}}`},
+		"a config that is not an object is kept until it is replaced": {`{"config":7,"state":"up"}`, setTo("a", wire.Paused), `{"config":7,"state":"paused"}`},
 	} {
 		record := func(agent string) string {
 			if agent == "" {
@@ -55,7 +55,7 @@ func TestConfig_StaysIsReplacedAndIsRemoved(t *testing.T) {
 	}
 }
 
-func TestConfig_LimitsAreTooLarge(t *testing.T) {
+func TestConfig_OverALimitIsTooLarge(t *testing.T) {
 	r := newFixture()
 	of := func(size int) wire.Config {
 		return wire.Config(`{"a":"` + strings.Repeat("x", size-len(`{"a":""}`)) + `"}`)
@@ -68,7 +68,7 @@ func TestConfig_LimitsAreTooLarge(t *testing.T) {
 	}
 	for i := range wire.ConfigsPerHive / wire.ConfigMax {
 		if _, err := call(t, r.set, wire.Set{State: wire.Up, Config: " \n" + of(wire.ConfigMax) + "\t"}, "h", fmt.Sprint("a", i)); err != nil {
-			t.Fatalf("8 KiB without its spaces, for the %d. time: %v", i+1, err)
+			t.Fatalf("8 KiB without whitespace, config %d: %v", i+1, err)
 		}
 	}
 	before, _ := r.stored(t, "h")
@@ -77,16 +77,16 @@ func TestConfig_LimitsAreTooLarge(t *testing.T) {
 		t.Errorf("past 64 KiB: %v", err)
 	}
 	if after, _ := r.stored(t, "h"); after != before {
-		t.Error("what is refused was stored")
+		t.Error("a rejected config was stored")
 	}
 	if _, err := call(t, r.set, wire.Set{State: wire.Paused}, "h", "a0"); err != nil {
-		t.Errorf("a hive at its limit can be changed: %v", err)
+		t.Errorf("changing a hive at its limit: %v", err)
 	}
 	if _, err := call(t, r.set, wire.Set{State: wire.Up, Config: wire.NoConfig}, "h", "a0"); err != nil {
-		t.Errorf("a config can be removed: %v", err)
+		t.Errorf("removing a config: %v", err)
 	}
 	if _, err := call(t, r.set, wire.Set{State: wire.Up, Config: `{"a":1}`}, "h", "more"); err != nil {
-		t.Errorf("then there is room again: %v", err)
+		t.Errorf("adding a config after the removal: %v", err)
 	}
 }
 
@@ -105,8 +105,8 @@ func TestStatus_InSyncOnlyWithTheConfigThatTheHiveReports(t *testing.T) {
 	}
 }
 
-// What is left out of a status that does not fit is first what nobody acts on.
-func TestStatus_LeavesOutWhatIsObservedBeforeErrorsAreCut(t *testing.T) {
+// A status that is too large first loses the details that callers do not act on.
+func TestStatus_DropsObservationsBeforeTruncatingErrors(t *testing.T) {
 	s := wire.HiveStatus{Hive: "h", Agents: map[string]wire.AgentStatus{"a": {Wanted: wire.Up, Reported: wire.Up, Error: "exit status 1", Observed: &wire.Observed{Restarts: 7}}}}
 	body, err := encodeStatus(s, len(encoded(t, s))-1)
 	if err != nil || strings.Contains(string(body), "restarts") || !strings.Contains(string(body), "exit status 1") {
@@ -114,7 +114,7 @@ func TestStatus_LeavesOutWhatIsObservedBeforeErrorsAreCut(t *testing.T) {
 	}
 }
 
-func TestStatus_PassesOnWhatTheHiveSays(t *testing.T) {
+func TestStatus_IncludesReportedDetails(t *testing.T) {
 	r := newFixture()
 	r.mustSet(t, "h", "a", wire.Up)
 	r.reportedLog.Put("h", []byte(`{"wanted_revision":1,"from_store":true,"problem":"another process reports as h","agents":{`+

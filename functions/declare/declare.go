@@ -1,11 +1,10 @@
-// Package declare implements the NATS service that stores the desired state of the fleet: which
-// agents (workloads) each hive (managed host) should run. A hive's declaration holds all of its
-// agents under one key of a JetStream key-value bucket, so that the hive always reads a consistent
-// document. Hives write their observed state, called a report, to a second bucket.
+// Package declare is the function that stores the desired state of the fleet: which agents each
+// hive should run. A hive's declaration holds all of its agents under one key of a JetStream
+// key-value bucket, so that the hive always reads a consistent document. Hives write their reports
+// to a second bucket.
 //
-// Muster calls such a service a function. Start with [New], which lists the function's ops
-// (operations). set.go handles the basic writes, change.go and undo_plan.go hold the rules as pure
-// Go functions, and document.go defines the stored format.
+// Start with [New], which lists the function's ops. set.go handles the basic writes, change.go and
+// undo_plan.go hold the rules as pure Go functions, and document.go defines the stored format.
 //
 // The package maintains these invariants:
 //
@@ -30,23 +29,22 @@ import (
 // Version is the version that the NATS micro service advertises.
 const Version = "1.0.0"
 
-// Deps holds the buckets and the clock that the service uses. With zero Deps, [New] returns a
+// Deps holds the buckets and the clock that the function uses. With zero Deps, [New] returns a
 // description that is sufficient to generate schemas, permissions and commands, but cannot serve
 // requests.
 type Deps struct {
-	Wanted   store.Log // declarations (desired state): bucket [spec.Wanted]
-	Reported store.Log // reports (observed state): bucket [spec.Reported]
+	Wanted   store.Log // declarations: bucket [spec.Wanted]
+	Reported store.Log // reports: bucket [spec.Reported]
 	Now      func() time.Time
 	Labels   store.Log // bucket [spec.Labels]; if nil, no hive has labels
-	Rollouts store.Log // bucket [spec.Rollouts] (staged changes to many hives); if nil, nothing can be pruned
+	Rollouts store.Log // bucket [spec.Rollouts]; if nil, nothing can be pruned
 	Apps     store.Log // bucket [spec.Apps]; if nil, there are no apps
 	Secrets  store.Log // bucket [spec.Secrets]; if nil, there are no secrets
 	// AskHive sends a request to a hive, and receives the reply on replySubject. The op logs needs it.
 	AskHive func(ctx context.Context, subject, replySubject string, body, reply any) error
 }
 
-// function implements the ops that address a single hive. A store.Store performs compare-and-set
-// updates of a bucket, and a store.Log gives direct access to a bucket's revisions.
+// function implements the ops that address a single hive.
 type function struct {
 	declarations      *store.Store[*document]
 	declarationBucket store.Log // the bucket behind declarations
@@ -60,7 +58,7 @@ type function struct {
 	now               func() time.Time
 }
 
-// New returns the definition of the declare service, which package runtime serves on NATS.
+// New returns the declare function.
 func New(deps Deps) spec.Function {
 	f := &function{
 		declarationBucket: deps.Wanted, reportBucket: deps.Reported, rolloutBucket: deps.Rollouts, appBucket: deps.Apps, secretBucket: deps.Secrets,
@@ -72,7 +70,7 @@ func New(deps Deps) spec.Function {
 	if deps.Labels != nil {
 		f.labels, f.labelLog = store.New(deps.Labels, labelCodec, store.Config{Now: deps.Now}), deps.Labels
 	}
-	index := newFleetIndex(deps) // in-memory summary of all hives; serves the ops that span hives
+	index := newFleetIndex(deps) // serves the ops that span hives
 	// These are values of Op.IDs, the names that follow the op in its subject.
 	hive, agent := []string{"hive"}, []string{"hive", "agent"}
 	// writeCodes returns an op's specific error codes plus those that any write can return.
@@ -83,10 +81,7 @@ func New(deps Deps) spec.Function {
 	reads := []wire.Code{wire.HiveNotDeclared, wire.CorruptRecord}
 	return spec.Function{
 		Name: wire.Declare, Version: Version, Description: "declares which agents each hive should run",
-		// NATS permissions are generated from this list. Views means cached reads, and Index means
-		// that the in-memory fleet index reads the whole bucket. Added marks bucket uses and ops
-		// that Muster's oldest release did not have. A NATS user created for that release lacks
-		// permission for them, and the missing permission does not make a server process unready.
+		// NATS permissions are generated from this list.
 		Buckets: []spec.Use{
 			{Bucket: spec.Wanted, Writes: true, Views: true},
 			{Bucket: spec.Reported},
@@ -101,13 +96,11 @@ func New(deps Deps) spec.Function {
 		Hears:        []spec.Subscription{{Subject: wire.HiveReply("*", "*")}},
 		Tasks:        []func(context.Context){index.run},
 		Gauges:       []spec.Gauge{index.stateGauge(), index.noticeGauge()},
-		Glance:       statusSummary, // the service's section of `muster status`
+		Glance:       statusSummary,
 		Inspects:     []spec.BucketSpec{spec.Apps, spec.Files, spec.Secrets, spec.Functions},
 		AfterRestore: f.markRestored,
 		Ops: []spec.Op{
-			// A hot op has a non-blocking handler that delivers its reply through a callback. The
-			// type arguments are the request and the reply. Changes marks the ops that write, Codes
-			// lists an op's error codes, and Command describes its CLI command.
+			// A hot op has a non-blocking handler that delivers its reply through a callback.
 			spec.NewHotOp[wire.Set, wire.Declaration](spec.Op{
 				Name: "set", IDs: agent, Changes: true, Codes: writes, Command: setCommand,
 				Description: "adds or changes one agent, leaving the others unchanged",

@@ -25,9 +25,9 @@ func TestSet_FirstDeclarationAndItsReply(t *testing.T) {
 	}
 }
 
-func TestBrief_LeavesOutTheAgents(t *testing.T) {
+func TestBrief_OmitsTheAgents(t *testing.T) {
 	r := newFixture()
-	for name, answers := range map[string]chan outcome{
+	for name, outcomes := range map[string]chan outcome{
 		"set":    startRequest(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"set", "a"}, Body: wire.Set{State: wire.Up, Reply: "brief"}}),
 		"create": startRequest(t, r.create, &runtime.Request[wire.Set]{IDs: []string{"create", "a"}, Body: wire.Set{State: wire.Up, Reply: "brief"}}),
 		"apply": startRequest(t, r.apply, &runtime.Request[wire.Apply]{IDs: []string{"apply"}, Body: wire.Apply{
@@ -35,7 +35,7 @@ func TestBrief_LeavesOutTheAgents(t *testing.T) {
 		"dry": startRequest(t, r.apply, &runtime.Request[wire.Apply]{IDs: []string{"dry"}, Body: wire.Apply{
 			Agents: map[string]*wire.Agent{"a": {State: wire.Up}}, Reply: "brief", DryRun: true}}),
 	} {
-		a := <-answers
+		a := <-outcomes
 		if a.err != nil {
 			t.Fatal(a.err)
 		}
@@ -45,8 +45,7 @@ func TestBrief_LeavesOutTheAgents(t *testing.T) {
 	}
 }
 
-// What a handler refuses, it refuses before it asks the store anything.
-func TestHandlers_RefuseBeforeTheStoreIsAsked(t *testing.T) {
+func TestHandlers_ValidateBeforeAccessingTheStore(t *testing.T) {
 	apply := func(agents map[string]*wire.Agent, reply string) wire.Apply {
 		return wire.Apply{Agents: agents, Reply: reply}
 	}
@@ -57,25 +56,25 @@ func TestHandlers_RefuseBeforeTheStoreIsAsked(t *testing.T) {
 		field string
 		says  string
 	}{
-		"set without state":      {wire.Set{}, "state", "state is required"},
-		"set to no state":        {wire.Set{State: "banana"}, "state", "one of up, offline, paused, destroyed"},
-		"set to unknown":         {wire.Set{State: "unknown"}, "state", "one of"},
-		"set in capitals":        {wire.Set{State: "UP"}, "state", "one of"},
-		"set with another reply": {wire.Set{State: wire.Up, Reply: "full"}, "reply", "brief"},
-		"apply without agents":   {apply(nil, ""), "agents", "agents is required"},
-		"apply of null":          {apply(map[string]*wire.Agent{"a": nil}, ""), "agents.a", "agents.a must be an object"},
-		"apply without state":    {apply(map[string]*wire.Agent{"a": {}, "b": up}, ""), "agents.a.state", "agents.a.state is required"},
-		"apply to no state":      {apply(map[string]*wire.Agent{"a": {State: "banana"}, "b": up}, ""), "agents.a.state", "one of"},
-		"apply of no name":       {apply(map[string]*wire.Agent{"a b": up, "b": up}, ""), "agents.a b", noName},
-		"apply of a dotted name": {apply(map[string]*wire.Agent{"a.b": up}, ""), "agents.a.b", noName},
-		"apply of no name, null": {apply(map[string]*wire.Agent{"_": nil}, ""), "agents._", noName},
-		"apply of an empty name": {apply(map[string]*wire.Agent{"": up}, ""), "agents.", noName},
-		"apply of a long name":   {apply(map[string]*wire.Agent{strings.Repeat("é", 100000): up}, ""), "agents." + strings.Repeat("é", 96) + "…", noName},
-		"apply of an odd length": {apply(map[string]*wire.Agent{"a" + strings.Repeat("é", 999): up}, ""), "agents.a" + strings.Repeat("é", 96) + "…", noName},
-		"apply, another reply":   {apply(map[string]*wire.Agent{"a": up}, "Brief"), "reply", "brief"},
+		"set without state":                  {wire.Set{}, "state", "state is required"},
+		"set to an invalid state":            {wire.Set{State: "banana"}, "state", "one of up, offline, paused, destroyed"},
+		"set to unknown":                     {wire.Set{State: "unknown"}, "state", "one of"},
+		"set in capitals":                    {wire.Set{State: "UP"}, "state", "one of"},
+		"set with an invalid reply option":   {wire.Set{State: wire.Up, Reply: "full"}, "reply", "brief"},
+		"apply without agents":               {apply(nil, ""), "agents", "agents is required"},
+		"apply of null":                      {apply(map[string]*wire.Agent{"a": nil}, ""), "agents.a", "agents.a must be an object"},
+		"apply without state":                {apply(map[string]*wire.Agent{"a": {}, "b": up}, ""), "agents.a.state", "agents.a.state is required"},
+		"apply to an invalid state":          {apply(map[string]*wire.Agent{"a": {State: "banana"}, "b": up}, ""), "agents.a.state", "one of"},
+		"apply of an invalid name":           {apply(map[string]*wire.Agent{"a b": up, "b": up}, ""), "agents.a b", noName},
+		"apply of a dotted name":             {apply(map[string]*wire.Agent{"a.b": up}, ""), "agents.a.b", noName},
+		"apply of an invalid name, null":     {apply(map[string]*wire.Agent{"_": nil}, ""), "agents._", noName},
+		"apply of an empty name":             {apply(map[string]*wire.Agent{"": up}, ""), "agents.", noName},
+		"apply of a long name":               {apply(map[string]*wire.Agent{strings.Repeat("é", 100000): up}, ""), "agents." + strings.Repeat("é", 96) + "…", noName},
+		"apply of an odd length":             {apply(map[string]*wire.Agent{"a" + strings.Repeat("é", 999): up}, ""), "agents.a" + strings.Repeat("é", 96) + "…", noName},
+		"apply with an invalid reply option": {apply(map[string]*wire.Agent{"a": up}, "Brief"), "reply", "brief"},
 	} {
 		r := newFixture()
-		r.wantedLog.Fault(func(op, key string) error { return fmt.Errorf("%s of %s: the store was asked", op, key) })
+		r.wantedLog.Fault(func(op, key string) error { return fmt.Errorf("%s of %s: the store was accessed", op, key) })
 		var errs []*wire.Error
 		switch body := c.body.(type) {
 		case wire.Set:
@@ -96,7 +95,7 @@ func TestHandlers_RefuseBeforeTheStoreIsAsked(t *testing.T) {
 	}
 }
 
-func TestRecordThatCannotBeRead_IsAnErrorAndIsNeverWrittenOver(t *testing.T) {
+func TestUnreadableRecord_IsAnErrorAndIsNeverOverwritten(t *testing.T) {
 	for _, record := range []string{`[]`, `{"agents":`, ``, `{"agents":{"a":{},"a":{}}}`, `null`} {
 		r := newFixture()
 		r.mustSet(t, "h", "a", wire.Up)
@@ -128,20 +127,20 @@ func TestRecordThatCannotBeRead_IsAnErrorAndIsNeverWrittenOver(t *testing.T) {
 				t.Errorf("%s over %q: %v, %v", op, record, err, err.Details)
 			}
 			if value, revision := r.stored(t, "h"); value != record || revision != 3 {
-				t.Errorf("%s wrote over %q: %q at %d", op, record, value, revision)
+				t.Errorf("%s overwrote %q: %q at %d", op, record, value, revision)
 			}
 		}
 		if d := r.mustSet(t, "other", "a", wire.Paused); !d.Changed {
-			t.Errorf("%q: another hive is held up", record)
+			t.Errorf("%q: another hive is blocked", record)
 		}
 		r.wantedLog.Put("h", []byte(`{"agents":{"a":{"state":"paused"}}}`))
 		if d := r.mustSet(t, "h", "b", wire.Up); len(d.Agents) != 2 {
-			t.Errorf("once it is mended: %+v", d)
+			t.Errorf("after the repair: %+v", d)
 		}
 	}
 }
 
-func TestAgentThatCannotBeRead_NamesRecordAndRevision(t *testing.T) {
+func TestUnreadableAgent_ErrorNamesRecordAndRevision(t *testing.T) {
 	r := newFixture()
 	r.wantedLog.Put("h", []byte(`{"agents":{"a":{"state":"banana"},"b":{"state":"up"}}}`))
 	for name, h := range map[string]handler[wire.Set]{"set": r.set, "create": r.create} {
@@ -153,14 +152,14 @@ func TestAgentThatCannotBeRead_NamesRecordAndRevision(t *testing.T) {
 	}
 	a := <-startRequest(t, r.view, &runtime.Request[struct{}]{IDs: []string{"h"}})
 	if b := string(a.reply.(runtime.Appender).AppendJSON(nil)); !strings.Contains(b, `"a":{"state":"banana"}`) {
-		t.Errorf("it is not listed with its raw value: %s", b)
+		t.Errorf("the agent is not listed with its raw value: %s", b)
 	}
 	if d := r.mustSet(t, "h", "b", wire.Paused); !d.Changed {
-		t.Error("another agent is held up")
+		t.Error("another agent is blocked")
 	}
 }
 
-func TestRemovedByHandIsNotDeclared(t *testing.T) {
+func TestManuallyDeletedHiveIsNotDeclared(t *testing.T) {
 	r := newFixture()
 	last := r.mustSet(t, "h", "a", wire.Up).Revision
 	for i := range 10 {
@@ -184,7 +183,7 @@ func TestIfRevision(t *testing.T) {
 	now := r.mustSet(t, "h", "a", wire.Up).Revision
 	agents := map[string]*wire.Agent{"a": {State: wire.Offline}}
 	for name, revision := range map[string]uint64{
-		"two writes ago": first, "one write ago": second, "not declared": 0, "of another hive": first + 1, "to come": now + 1, "absurd": 1 << 63,
+		"two writes ago": first, "one write ago": second, "not declared": 0, "of another hive": first + 1, "in the future": now + 1, "absurd": 1 << 63,
 	} {
 		for op, try := range map[string]func() (wire.Declaration, *wire.Error){
 			"set": func() (wire.Declaration, *wire.Error) {
@@ -210,18 +209,18 @@ func TestIfRevision(t *testing.T) {
 		}
 	}
 	if _, err := call(t, r.set, wire.Set{State: wire.Up, IfRevision: &now}, "nobody", "a"); err == nil || err.Details["revision"] != uint64(0) {
-		t.Errorf("a hive not declared is at revision 0: %v", err)
+		t.Errorf("if_revision 0 on an undeclared hive: %v", err)
 	}
 	if d, err := call(t, r.set, wire.Set{State: wire.Up, IfRevision: &now}, "h", "a"); err != nil || d.Changed || d.Revision != now {
-		t.Errorf("right, and nothing to change: %+v, %v", d, err)
+		t.Errorf("a no-op at the current revision: %+v, %v", d, err)
 	}
 	if d, err := call(t, r.set, wire.Set{State: wire.Paused, IfRevision: &now}, "h", "a"); err != nil || !d.Changed {
 		t.Errorf("right: %+v, %v", d, err)
 	}
 }
 
-// Requests that wait for one write share it. But of those that name a revision only one can have come next.
-func TestIfRevision_OfManyAtOnceOneWins(t *testing.T) {
+// Concurrent requests share a write, but only one of those with the same if_revision may succeed.
+func TestIfRevision_OneConcurrentRequestWins(t *testing.T) {
 	for _, withID := range []bool{false, true} {
 		r := newFixture()
 		base := r.mustSet(t, "h", "a", wire.Up).Revision
@@ -229,11 +228,11 @@ func TestIfRevision_OfManyAtOnceOneWins(t *testing.T) {
 		var once sync.Once
 		r.wantedLog.Fault(func(op, _ string) error {
 			if op == "write" {
-				once.Do(func() { close(held); <-hold }) // all others wait behind this one
+				once.Do(func() { close(held); <-hold }) // the other requests queue behind this write
 			}
 			return nil
 		})
-		// The one that holds up the others is for another revision than theirs.
+		// The blocking request is based on a different revision than the queued ones.
 		first := startRequest(t, r.set, &runtime.Request[wire.Set]{IDs: []string{"h", "first"}, Body: wire.Set{State: wire.Up, IfRevision: &base}})
 		<-held
 		next := base + 1
@@ -259,31 +258,31 @@ func TestIfRevision_OfManyAtOnceOneWins(t *testing.T) {
 			d, err := awaitReply(t, a)
 			switch {
 			case i%5 == 4 && (err != nil || !d.Changed):
-				t.Errorf("one that names no revision: %+v, %v", d, err)
+				t.Errorf("an unconditional request: %+v, %v", d, err)
 			case i%5 == 4:
 			case err == nil && d.Changed:
 				won++
 			case err == nil:
-				t.Errorf("one that names a revision changes nothing: %+v", d)
+				t.Errorf("a conditional request changed nothing: %+v", d)
 			case err.Code != wire.RevisionMismatch || err.Details["revision"].(uint64) <= next:
-				t.Errorf("one that comes too late: %v, %v", err, err.Details)
+				t.Errorf("a request that lost the race: %v, %v", err, err.Details)
 			}
 		}
 		if won > 1 {
-			t.Errorf("request ids %v: %d requests were the next behind revision %d", withID, won, next)
+			t.Errorf("request ids %v: %d requests succeeded at revision %d", withID, won, next)
 		}
 	}
 }
 
-func TestDryRun_ShowsAndStoresNothing(t *testing.T) {
+func TestDryRun_RepliesWithoutStoring(t *testing.T) {
 	r := newFixture()
 	body := wire.Apply{Agents: map[string]*wire.Agent{"a": {State: wire.Paused}, "b": {State: wire.Up}}, DryRun: true}
 	d, err := call(t, r.apply, body, "h")
 	if err != nil || d.Revision != 0 || !d.Changed || len(d.Agents) != 2 {
-		t.Errorf("of a hive not declared: %+v, %v", d, err)
+		t.Errorf("dry run on an undeclared hive: %+v, %v", d, err)
 	}
 	if _, err := call(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
-		t.Errorf("it was declared by a dry run: %v", err)
+		t.Errorf("the dry run declared the hive: %v", err)
 	}
 	base := r.mustSet(t, "h", "a", wire.Up)
 	for range 2 {
@@ -297,7 +296,7 @@ func TestDryRun_ShowsAndStoresNothing(t *testing.T) {
 	}
 	r.mustSet(t, "h", "a", wire.Destroyed)
 	if _, err := call(t, r.apply, body, "h"); err == nil || err.Code != wire.AgentDestroyed {
-		t.Errorf("a dry run is refused as the real one: %v", err)
+		t.Errorf("a dry run must be rejected like the real request: %v", err)
 	}
 	d, err = call(t, r.apply, wire.Apply{Agents: map[string]*wire.Agent{"a": {State: wire.Destroyed}}, DryRun: true}, "h")
 	if err != nil || d.Changed {
@@ -312,11 +311,11 @@ func TestApply_EmptyChangesNothing(t *testing.T) {
 		t.Errorf("%+v, %v", d, err)
 	}
 	if _, err := call(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
-		t.Errorf("it made a record: %v", err)
+		t.Errorf("an empty apply created a record: %v", err)
 	}
 }
 
-func TestStoreAway_IsUnavailableAndNeverNotDeclared(t *testing.T) {
+func TestStoreOutage_IsUnavailableAndNeverNotDeclared(t *testing.T) {
 	r := newFixture()
 	r.mustSet(t, "h", "a", wire.Up)
 	away := wire.Errorf(wire.Unavailable, "not connected to NATS").With("reason", wire.NotConnected)

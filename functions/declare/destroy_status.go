@@ -10,10 +10,9 @@ import (
 	"muster/wire"
 )
 
-// Destroying an agent (a workload) takes two steps: the declaration (desired state) of its hive
-// (host) marks the agent as destroyed, and later the hive's report (observed state) confirms that
-// the agent is gone. This file determines which destroys are confirmed, for the prune and remove
-// ops.
+// Destroying an agent takes two steps: its hive's declaration marks the agent as destroyed, and
+// later the hive's report confirms that the agent is gone. This file determines which destroys are
+// confirmed, for the prune and remove ops.
 
 // destroyStatus lists the agents that a hive must destroy, by whether the hive has confirmed doing
 // so. Both lists are sorted by name.
@@ -32,22 +31,20 @@ func (f *function) checkDestroys(ctx context.Context, hive string, d *document, 
 		return destroyStatus{}, err
 	}
 	result := destroyStatus{reporting: report != nil && f.now().Sub(storedAt) < wire.ReportStale}
-	// WantedRevision is the revision that the hive was applying when it reported. If it is above
-	// the current revision, it was numbered by a different bucket, such as one that has since been
-	// recreated, so the report is ignored.
+	// If the report's revision is above the current revision, it was numbered by a different bucket,
+	// such as one that has since been recreated, so the report is ignored.
 	if report == nil || report.WantedRevision > revision {
 		report = &wire.Report{}
 	}
 	h := hiveSyncInput(revision, report, 0) // age 0, so that the report never counts as stale
 	for _, a := range d.agents {
 		// report.Before lists the agents of which an older version may still exist on the hive.
-		// h.Agent returns OK if the reported state matches the declared one.
 		if _, remains := report.Before[a.name]; isDestroyed(&a) && !remains && h.Agent(a.toDeclared(), toReported(report.Agents[a.name])) == fleet.InSync {
 			result.confirmed = append(result.confirmed, a.name)
 		}
 	}
-	// h.Follows is report.WantedRevision. If the report is for an older revision, it confirms only
-	// the agents that have been declared as destroyed ever since.
+	// If the report is for an older revision, it confirms only the agents that have been declared as
+	// destroyed ever since.
 	if len(result.confirmed) > 0 && h.Follows != revision {
 		if result.confirmed, err = f.destroyedThroughout(ctx, hive, result.confirmed, h.Follows, revision); err != nil {
 			return destroyStatus{}, err
@@ -62,9 +59,8 @@ func (f *function) checkDestroys(ctx context.Context, hive string, d *document, 
 }
 
 // predecessorRemains reports whether a was created in place of a destroyed agent of the same name
-// that may still exist on the hive. a.replaces is the last revision that held the predecessor, or 0
-// if there was none. A value at or above the current revision cannot come from this bucket's
-// history, so it was copied from another bucket and is ignored.
+// that may still exist on the hive. A replaces value at or above the current revision cannot come
+// from this bucket's history, so it was copied from another bucket and is ignored.
 func predecessorRemains(a agent, revision uint64, report *wire.Report) bool {
 	// applied is the latest revision that the hive has applied to this agent.
 	applied, listed := report.Before[a.name]

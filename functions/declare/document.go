@@ -14,10 +14,9 @@ import (
 	"muster/wire"
 )
 
-// document is the decoded declaration of a hive (a managed host), which gives the desired state of
-// each of its agents (workloads). The stored form is {"agents":{"atlas":{"state":"up"}}}. Unknown
-// fields are preserved byte for byte, including the spelling of numbers, so edits splice the raw
-// JSON instead of re-encoding it.
+// document is the decoded declaration of a hive. The stored form is
+// {"agents":{"atlas":{"state":"up"}}}. Unknown fields are preserved byte for byte, including the
+// spelling of numbers, so edits splice the raw JSON instead of re-encoding it.
 //
 // After decoding or encoding, a document is shared between goroutines and must not be modified. Use
 // codec.Clone to get a modifiable copy.

@@ -10,34 +10,34 @@ import (
 	"muster/wire"
 )
 
-func TestDecode_WhatIsNoRecordIsAnErrorAndNoFreshStart(t *testing.T) {
+func TestDecode_MalformedRecordIsAnErrorAndNotEmpty(t *testing.T) {
 	for name, record := range map[string]string{
-		"nothing":                  "",
-		"spaces":                   " \n",
-		"null":                     "null",
-		"array":                    `[]`,
-		"string":                   `"up"`,
-		"number":                   `7`,
-		"words":                    `up`,
-		"cut short":                `{"agents":{"a":{"state":"up"`,
-		"trailing words":           `{"agents":{}} x`,
-		"two documents":            `{"agents":{}}{"agents":{}}`,
-		"trailing NUL":             "{\"agents\":{}}\x00",
-		"byte order mark":          "\uFEFF{\"agents\":{}}",
-		"agents is null":           `{"agents":null}`,
-		"agents is an array":       `{"agents":[]}`,
-		"agents is a string":       `{"agents":"a"}`,
-		"agents is there twice":    `{"agents":{},"agents":{}}`,
-		"agents twice, by escapes": `{"agents":{},"\u0061gents":{}}`,
-		"an agent is there twice":  `{"agents":{"a":{"state":"up"},"b":{},"a":{"state":"up"}}}`,
-		"an agent by escapes":      `{"agents":{"a":{"state":"up"},"\u0061":{"state":"up"}}}`,
-		"broken UTF-8":             "{\"agents\":{\"a\":{\"state\":\"\xff\"}}}",
-		"broken UTF-8 elsewhere":   "{\"agents\":{},\"x\":\"\xff\"}",
-		"lone surrogate":           `{"agents":{"\ud800":{"state":"up"}}}`,
-		"10,000 brackets":          strings.Repeat(`[`, 10000),
-		"10,000 brackets inside":   `{"agents":{"a":` + strings.Repeat(`[`, 10000),
-		"trailing comma":           `{"agents":{},}`,
-		"a number that is none":    `{"agents":{},"x":01}`,
+		"nothing":                          "",
+		"spaces":                           " \n",
+		"null":                             "null",
+		"array":                            `[]`,
+		"string":                           `"up"`,
+		"number":                           `7`,
+		"words":                            `up`,
+		"truncated":                        `{"agents":{"a":{"state":"up"`,
+		"trailing words":                   `{"agents":{}} x`,
+		"two documents":                    `{"agents":{}}{"agents":{}}`,
+		"trailing NUL":                     "{\"agents\":{}}\x00",
+		"byte order mark":                  "\uFEFF{\"agents\":{}}",
+		"agents is null":                   `{"agents":null}`,
+		"agents is an array":               `{"agents":[]}`,
+		"agents is a string":               `{"agents":"a"}`,
+		"agents is duplicated":             `{"agents":{},"agents":{}}`,
+		"agents duplicated with escapes":   `{"agents":{},"\u0061gents":{}}`,
+		"an agent is duplicated":           `{"agents":{"a":{"state":"up"},"b":{},"a":{"state":"up"}}}`,
+		"an agent duplicated with escapes": `{"agents":{"a":{"state":"up"},"\u0061":{"state":"up"}}}`,
+		"broken UTF-8":                     "{\"agents\":{\"a\":{\"state\":\"\xff\"}}}",
+		"broken UTF-8 elsewhere":           "{\"agents\":{},\"x\":\"\xff\"}",
+		"lone surrogate":                   `{"agents":{"\ud800":{"state":"up"}}}`,
+		"10,000 brackets":                  strings.Repeat(`[`, 10000),
+		"10,000 brackets inside":           `{"agents":{"a":` + strings.Repeat(`[`, 10000),
+		"trailing comma":                   `{"agents":{},}`,
+		"an invalid number":                `{"agents":{},"x":01}`,
 	} {
 		if d, err := decodeDocument([]byte(record)); err == nil {
 			t.Errorf("%s: read as %s", name, agentStates(d))
@@ -45,8 +45,7 @@ func TestDecode_WhatIsNoRecordIsAnErrorAndNoFreshStart(t *testing.T) {
 	}
 }
 
-// An agent whose own value cannot be read is kept as it is.
-func TestDecode_AgentThatCannotBeRead(t *testing.T) {
+func TestDecode_UnreadableAgentIsPreserved(t *testing.T) {
 	for _, value := range []string{
 		`null`, `7`, `"up"`, `true`, `[]`, `["up"]`, `{}`, `{"State":"up"}`, `{"state":null}`, `{"state":7}`, `{"state":["up"]}`,
 		`{"state":""}`, `{"state":"UP"}`, `{"state":"banana"}`, `{"state":" up"}`, `{"state":"unknown"}`, `{"state":"up","state":"up"}`,
@@ -62,7 +61,7 @@ func TestDecode_AgentThatCannotBeRead(t *testing.T) {
 		}
 		for _, c := range []change{setTo("a", wire.Up), setTo("a", wire.Destroyed), createAs("a", wire.Up)} {
 			if _, _, err := applyToCopy(d, largeLimit, c); err == nil || wire.AsError(err).Code != wire.CorruptRecord {
-				t.Errorf("%s is written over: %v", value, err)
+				t.Errorf("%s was overwritten: %v", value, err)
 			}
 		}
 		after, changed, err := applyToCopy(d, largeLimit, setTo("b", wire.Paused))
@@ -72,7 +71,7 @@ func TestDecode_AgentThatCannotBeRead(t *testing.T) {
 	}
 }
 
-func TestDecode_AgentThatCanBeRead(t *testing.T) {
+func TestDecode_ReadableAgent(t *testing.T) {
 	for _, value := range []string{
 		`{"state":"up"}`, ` { "state" : "up" } `, `{"state":"\u0075p"}`, `{"st\u0061te":"up"}`, `{"State":"banana","state":"up"}`,
 		`{"a":{"state":"destroyed"},"state":"up","b":[{"state":7}]}`, `{"x":1,"x":2,"state":"up"}`, "{\n\t\"state\":\t\"up\"\r\n}",
@@ -83,13 +82,13 @@ func TestDecode_AgentThatCanBeRead(t *testing.T) {
 			continue
 		}
 		if _, changed, err := applyToCopy(d, largeLimit, setTo("a", wire.Up)); changed || err != nil {
-			t.Errorf("%s: declaring what is declared: changed %v, %v", value, changed, err)
+			t.Errorf("%s: setting the current state: changed %v, %v", value, changed, err)
 		}
 	}
 }
 
-// Everything that others keep in a record survives every rewrite, to the byte.
-func TestUnknownMembersStay(t *testing.T) {
+// Unknown fields survive every rewrite byte for byte.
+func TestUnknownFields_SurviveEveryChange(t *testing.T) {
 	const (
 		top    = `"note":{"by":"ops" , "n":9007199254740993,"f":1.50e+2},"\u00e9":"\/","note2":[ 1,2 ]`
 		inA    = `{"cpu":9007199254740993,"state":"up","tags":{"a":[1.0, {"state":"x"}] , "é":"\u00e9"},"x":null}`
@@ -116,7 +115,7 @@ func TestUnknownMembersStay(t *testing.T) {
 		}
 	}
 
-	// And through a whole life: set, other set, destroy, create again, each stored and read again.
+	// They also survive a sequence of set, destroy and create, with a round trip after each change.
 	d := mustDecode(t, strewn)
 	for _, step := range []struct {
 		change
@@ -131,36 +130,36 @@ func TestUnknownMembersStay(t *testing.T) {
 		}
 		d = mustDecode(t, encodeString(next))
 		if !strings.HasSuffix(encodeString(d), `},`+top+`}`) {
-			t.Errorf("after %s to %s the members at the top are others: %s", step.agent, step.change.state, encodeString(d))
+			t.Errorf("after %s to %s the top-level fields differ: %s", step.agent, step.change.state, encodeString(d))
 		}
 		if !strings.Contains(strings.Replace(encodeString(d), `,"replaces":7`, "", 1), `"a":`+moved(inA, string(step.state))+`,"b":`+inB) {
-			t.Errorf("after %s to %s the members of the agents are others: %s", step.agent, step.change.state, encodeString(d))
+			t.Errorf("after %s to %s the agents' fields differ: %s", step.agent, step.change.state, encodeString(d))
 		}
 	}
 }
 
 func TestEncode_RoundTrip(t *testing.T) {
 	for name, record := range map[string]string{
-		"empty":            `{"agents":{}}`,
-		"every state":      `{"agents":{"a":{"state":"up"},"b":{"state":"offline"},"c":{"state":"paused"},"d":{"state":"destroyed"}}}`,
-		"members of more":  `{"agents":{"a":{"state":"up","x":1}},"y":[1, 2],"z":{}}`,
-		"what is no name":  `{"agents":{"":{"state":"up"},"a \"b\"":{"state":"up"},"é":{"state":"up"}}}`,
-		"what is no agent": `{"agents":{"a":7,"b":null}}`,
+		"empty":          `{"agents":{}}`,
+		"every state":    `{"agents":{"a":{"state":"up"},"b":{"state":"offline"},"c":{"state":"paused"},"d":{"state":"destroyed"}}}`,
+		"unknown fields": `{"agents":{"a":{"state":"up","x":1}},"y":[1, 2],"z":{}}`,
+		"invalid names":  `{"agents":{"":{"state":"up"},"a \"b\"":{"state":"up"},"é":{"state":"up"}}}`,
+		"invalid agents": `{"agents":{"a":7,"b":null}}`,
 	} {
 		d := mustDecode(t, record)
 		if encodeString(d) != record {
-			t.Errorf("%s: %s comes back as %s", name, record, encodeString(d))
+			t.Errorf("%s: %s is encoded as %s", name, record, encodeString(d))
 		}
 		again := mustDecode(t, encodeString(d))
 		if agentStates(again) != agentStates(d) || again.size != d.size || again.headroom != d.headroom {
-			t.Errorf("%s: read again it is another document", name)
+			t.Errorf("%s: a round trip changed the document", name)
 		}
 	}
 }
 
-// A record written by hand is brought into our form by the first change: agents in order, names plain, members of others
-// as they were.
-func TestEncode_FormOfARecordWrittenByHand(t *testing.T) {
+// The first change normalizes a manually written record: it sorts the agents and unescapes their
+// names, but preserves unknown fields.
+func TestEncode_NormalizesAManuallyWrittenRecord(t *testing.T) {
 	d := mustDecode(t, `{ "x" : 1.0 , "agents" : { "b" : {"state":"up"} , "\u0061" : { "state" : "\u0075p" } } }`)
 	got, _, err := applyToCopy(d, largeLimit, setTo("a", wire.Paused))
 	if err != nil {
@@ -170,12 +169,12 @@ func TestEncode_FormOfARecordWrittenByHand(t *testing.T) {
 		t.Errorf("\n got %s\nwant %s", encodeString(got), want)
 	}
 	if !json.Valid([]byte(encodeString(d))) {
-		t.Errorf("unchanged it is no JSON: %s", encodeString(d))
+		t.Errorf("the unmodified record encodes as invalid JSON: %s", encodeString(d))
 	}
 }
 
-// What is handed out is shared with readers: later changes may not show through it.
-func TestClone_ChangesDoNotShowThrough(t *testing.T) {
+// Readers share a document, so changes to a clone must not affect it.
+func TestClone_ChangesDoNotAffectTheOriginal(t *testing.T) {
 	d := mustDecode(t, `{"agents":{"b":{"state":"up","x":1},"d":{"state":"up"}}}`)
 	before, names := encodeString(d), agentStates(d)
 	for _, c := range []change{setTo("a", wire.Up), setTo("b", wire.Paused), setTo("c", wire.Up), setTo("d", wire.Destroyed), setTo("e", wire.Up)} {
@@ -195,8 +194,8 @@ func TestClone_ChangesDoNotShowThrough(t *testing.T) {
 	}
 }
 
-// What an agent replaces is for its hive: replies show it no other way than before.
-func TestReply_DoesNotShowWhatAnAgentReplaces(t *testing.T) {
+// Only the hive needs the "replaces" field.
+func TestReply_OmitsReplaces(t *testing.T) {
 	r := newFixture()
 	r.mustSet(t, "h", "a", wire.Up)
 	r.mustSet(t, "h", "b", wire.Destroyed)

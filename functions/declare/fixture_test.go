@@ -12,7 +12,7 @@ import (
 	"muster/wire"
 )
 
-// fixture is the declare service on in-memory buckets. Tests call its handlers directly.
+// fixture is the declare function on in-memory buckets. Tests call its handlers directly.
 type fixture struct {
 	*function
 	wantedLog, reportedLog *store.Memory

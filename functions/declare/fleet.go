@@ -16,10 +16,9 @@ import (
 	"muster/wire"
 )
 
-// fleetIndex serves the queries that span all hives (managed hosts), from memory. census holds a
-// compact summary of each hive's declaration (desired state), report (observed state) and labels.
-// Each index.Index reads the changes of one KV bucket and passes them to census. deps.Wanted is the
-// bucket of declarations, and deps.Reported that of reports.
+// fleetIndex serves the queries that span all hives, from memory. census holds a compact summary of
+// each hive's declaration, report and labels. Each index.Index reads the changes of one KV bucket
+// and passes them to census.
 type fleetIndex struct {
 	deps                          Deps
 	census                        census.Census
@@ -66,9 +65,9 @@ func newFleetIndex(deps Deps) *fleetIndex {
 	return fi
 }
 
-// needsCache maps the config of an agent (workload) to the hive features that the config requires,
-// as returned by [diagnosis.Needs]. Configs repeat across hives and revisions, and parsing them
-// costs more than decoding the declaration.
+// needsCache maps the config of an agent to the hive features that the config requires, as returned
+// by [diagnosis.Needs]. Configs repeat across hives and revisions, and parsing them costs more than
+// decoding the declaration.
 type needsCache map[string]string
 
 const needsCacheMax = 1024
@@ -85,7 +84,7 @@ func (c needsCache) get(config []byte) string {
 	return needs
 }
 
-// toCensusDeclaration decodes a stored declaration and reduces it to the fields that the census
+// toCensusDeclaration decodes a stored declaration and reduces it to the fields that the fleet index
 // needs. It returns the zero value, which stands for a corrupt declaration, if decoding fails.
 func toCensusDeclaration(record []byte, needs needsCache) census.Declaration {
 	d, err := fleet.DecodeDeclaration(record)
@@ -99,7 +98,7 @@ func toCensusDeclaration(record []byte, needs needsCache) census.Declaration {
 	return census.DeclarationOf(agents)
 }
 
-// run updates the census in the background until ctx is done.
+// run updates the fleet index in the background until ctx is done.
 func (fi *fleetIndex) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, idx := range fi.withLabels(true, fi.declarations, fi.reports) {
@@ -116,9 +115,8 @@ func (fi *fleetIndex) withLabels(needed bool, others ...*index.Index) []*index.I
 	return others
 }
 
-// fleet handles the request declare.fleet. It counts the hives that are in sync with their
-// declaration, out of sync ("off" on the wire) or silent (without a recent report), and lists one
-// page of the hives that need attention.
+// fleet handles declare.fleet. It counts the hives that are in sync, out of sync or silent, and
+// lists one page of those that need attention.
 func (fi *fleetIndex) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]) (any, error) {
 	q := r.Body
 	limit, limitErr := spec.CheckPage(wire.Page{Limit: cmp.Or(q.Limit, wire.FleetPageDefault)}, 1)
@@ -126,7 +124,6 @@ func (fi *fleetIndex) fleet(ctx context.Context, r *spec.Request[wire.HiveQuery]
 	if err := cmp.Or(limitErr, afterErr, checkSelect(q.Select)); err != nil {
 		return nil, err
 	}
-	// Lines and Bytes limit the number of hives and the size of the reply.
 	return fi.queryFleet(ctx, census.Page{Select: q.Select, After: after, Lines: limit, Bytes: fi.deps.Wanted.MaxValue()})
 }
 
@@ -160,9 +157,8 @@ func (fi *fleetIndex) queryFleet(ctx context.Context, p census.Page) (wire.Fleet
 // catchUp gives the in-memory index a short time to catch up with the buckets, and returns how long
 // ago it was up to date. If the index has never been loaded, it may wait up to the deadline of ctx.
 //
-// Callers measure the age of each hive's report at the time when the index was last up to date.
-// Measured at the current time, every hive would appear silent whenever this replica (server
-// process) cannot read the buckets.
+// Callers measure the age of each hive's report at the time when the index was last up to date. Measured
+// at the current time, every hive would appear silent whenever this replica cannot read the buckets.
 func (fi *fleetIndex) catchUp(ctx context.Context, withLabels bool) (age time.Duration, stale bool, err error) {
 	// Allow half of the remaining time, but at most fleetSyncTimeout.
 	shortCtx, cancel := context.WithTimeout(ctx, deadlineShare(ctx, 2, fleetSyncTimeout))
@@ -171,7 +167,7 @@ func (fi *fleetIndex) catchUp(ctx context.Context, withLabels bool) (age time.Du
 	// Read the reports first and the declarations second, so that no report refers to a revision of
 	// a declaration that the index lacks.
 	for _, idx := range fi.withLabels(withLabels, fi.reports, fi.declarations) {
-		if asOf, _ := idx.AsOf(); !asOf.IsZero() { // AsOf is when idx was last up to date; zero if never
+		if asOf, _ := idx.AsOf(); !asOf.IsZero() { // zero if idx was never up to date
 			_ = idx.Sync(shortCtx) // the next call of AsOf returns the error of a failed read
 		} else if err := idx.Sync(ctx); err != nil {
 			return 0, false, err
@@ -197,8 +193,7 @@ func (fi *fleetIndex) stateGauge() spec.Gauge {
 	}
 }
 
-// noticeGauge defines the Prometheus gauge of hives with a notice. A notice flags a hive that is
-// neither out of sync nor silent, but that an operator should see.
+// noticeGauge defines the Prometheus gauge of hives with a notice.
 func (fi *fleetIndex) noticeGauge() spec.Gauge {
 	return spec.Gauge{
 		Name: "muster_hive_notices", Help: "Number of hives with a notice, such as undeclared or crashing agents.", Label: "notice",

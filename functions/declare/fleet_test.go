@@ -34,7 +34,7 @@ func (r *fixture) putReport(t testing.TB, hive, agents string) {
 	r.reportedLog.Put(hive, fmt.Appendf(nil, `{"wanted_revision":%d,"agents":{%s}}`, revision, agents))
 }
 
-func TestFleet_EachKindOfTrouble(t *testing.T) {
+func TestFleet_ListsEachKindOfProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, began := newFixture(), time.Now().UTC()
 		at := func(s time.Duration) time.Time { return began.Add(s * time.Second) }
@@ -91,7 +91,8 @@ func TestFleet_EachKindOfTrouble(t *testing.T) {
 	})
 }
 
-// A replica that is blind says how old its answer is, and blames no hive for it.
+// A replica that cannot read the buckets reports the age of its data, and does not count hives as
+// silent because of that age.
 func TestFleet_ReplicasOfDifferentAges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture()
@@ -104,16 +105,16 @@ func TestFleet_ReplicasOfDifferentAges(t *testing.T) {
 		r.reportedLog.Fault(func(string, string) error { return wire.Errorf(wire.Unavailable, "away") })
 		time.Sleep(time.Second)
 		if f := fleetOf(t, early, wire.HiveQuery{}); !f.Stale || f.AgeMS != 61_000 || f.InSync != 1 {
-			t.Errorf("the early one: %+v", f)
+			t.Errorf("the first replica: %+v", f)
 		}
 		if f := fleetOf(t, late, wire.HiveQuery{}); !f.Stale || f.AgeMS != 1000 || f.Silent != 1 {
-			t.Errorf("the late one: %+v", f)
+			t.Errorf("the second replica: %+v", f)
 		}
 		if n, err := early.stateGauge().Count(t.Context()); err == nil {
-			t.Errorf("the gauge says %v", n)
+			t.Errorf("the gauge is %v", n)
 		}
 		if f, err := r.newIndex().fleet(t.Context(), &spec.Request[wire.HiveQuery]{}); wire.AsError(err).Code != wire.Unavailable {
-			t.Errorf("one that never saw: %+v, %v", f, err)
+			t.Errorf("a replica that never loaded the index: %+v, %v", f, err)
 		}
 		r.reportedLog.Fault(nil)
 		if f := fleetOf(t, early, wire.HiveQuery{}); f.Stale || f.AgeMS != 0 || f.Silent != 1 {
@@ -159,7 +160,7 @@ func TestSelect(t *testing.T) {
 	labels.Put("d", []byte(`[]`))
 	q := wire.HiveQuery{Select: zone}
 	if got, f := mustList(t, all, q), fleetOf(t, all, q); names(got) != "b d" || got.Hives[1].Error != wire.CorruptRecord || f.Worst[0].Code != wire.CorruptRecord {
-		t.Errorf("with labels that cannot be read: %+v, %+v", got, f)
+		t.Errorf("with unreadable labels: %+v, %+v", got, f)
 	}
 	for field, q := range map[string]wire.HiveQuery{
 		"select.a b": {Select: map[string]string{"a b": "c"}}, "select.a": {Select: map[string]string{"a": "*"}}, "limit": {Limit: 1001}, "after": {After: "off.x.h1"},

@@ -14,9 +14,9 @@ import (
 	"muster/wire"
 )
 
-// history implements the history op, which lists the changes to the declaration (desired state) of
-// a hive (managed host), newest first. It walks backwards through the stored revisions and compares
-// each revision with its predecessor. r.Body.Agent restricts the list to one agent (workload).
+// history implements the history op, which lists the changes to a hive's declaration, newest first.
+// It walks backwards through the stored revisions and compares each revision with its predecessor.
+// r.Body.Agent restricts the list to one agent.
 func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuery]) (any, error) {
 	hive, limit := r.IDs[0], r.Body.Limit
 	switch {
@@ -50,7 +50,7 @@ func (f *function) history(ctx context.Context, r *spec.Request[wire.HistoryQuer
 	}
 	log := f.declarationBucket
 	// Prefetch the revisions if many will be read: with an agent filter, which skips revisions, or
-	// with a large limit. KeptRevisions is the most revisions that the bucket keeps for a key.
+	// with a large limit.
 	if agents != nil || limit > store.KeptRevisions/4 {
 		log = store.ReadAhead(ctx, log, oldest, last)
 	}
@@ -99,7 +99,7 @@ type historyEntry struct {
 	Time       time.Time              `json:"time"`
 	By         string                 `json:"by"` // the user who made the change
 	RequestIDs []string               `json:"request_ids"`
-	Cause      string                 `json:"cause"`            // the queued request or rollout that made the change, if any
+	Cause      string                 `json:"cause"`            // the trigger or rollout that made the change, if any
 	Removed    bool                   `json:"removed,omitzero"` // the revision deleted the declaration
 	Agents     map[string]agentChange `json:"agents"`
 	Error      wire.Code              `json:"error_code,omitempty"`
@@ -131,8 +131,8 @@ func newHistoryEntry(previous, current snapshot, agents []string) *historyEntry 
 		return entry
 	}
 	changes := filterDiffs(diffAgents(previous.doc, current.doc), agents...)
-	// Muster publishes each revision as an event. If events were lost, it writes the same value
-	// again as a substitute, marked by the ce-instead header. First returns a header's value.
+	// Muster publishes each revision as an event. If events were lost, it writes the same value again
+	// as a substitute, marked by the ce-instead header.
 	if len(changes) == 0 && (len(agents) > 0 || current.First(wire.HeaderCEInstead) != "") {
 		return nil
 	}

@@ -62,7 +62,7 @@ func expectLines(t *testing.T, got []string, want ...string) {
 	}
 }
 
-func TestHistory_SaysWhoChangedWhat(t *testing.T) {
+func TestHistory_ListsChangesWithTheirAuthors(t *testing.T) {
 	r := newFixture()
 	r.setAs(t, "alice", "h", "web", wire.Up)
 	r.setAs(t, "alice", "other", "web", wire.Up)
@@ -97,7 +97,7 @@ func TestHistory_SaysWhoChangedWhat(t *testing.T) {
 		}
 	}
 	expectLines(t, pages, all...)
-	for _, before := range []uint64{6, 99, 1} { // whatever it is the number of
+	for _, before := range []uint64{6, 99, 1} { // the cursor need not be a revision of this hive
 		lines, _ = r.historyLines(t, "h", wire.HistoryQuery{Before: before})
 		expectLines(t, lines, all[map[uint64]int{6: 3, 99: 0, 1: 7}[before]:]...)
 	}
@@ -107,12 +107,13 @@ func TestHistory_SaysWhoChangedWhat(t *testing.T) {
 		}
 	}
 	if _, err := callBlocking[wire.History](t, r.history, wire.HistoryQuery{}, "nowhere"); err == nil || err.Code != wire.HiveNotDeclared {
-		t.Errorf("of a hive that never was: %v", err)
+		t.Errorf("history of an undeclared hive: %v", err)
 	}
 }
 
-// What is no longer stored is said to be missing, and a change is not listed without what it changed.
-func TestHistory_ReachesAsFarAsTheBucket(t *testing.T) {
+// The history is marked incomplete if revisions were discarded, and omits a revision whose
+// predecessor is gone.
+func TestHistory_CoversTheStoredRevisions(t *testing.T) {
 	for _, byHand := range []bool{false, true} {
 		r := newFixture()
 		for i := range 300 {
@@ -137,11 +138,11 @@ func TestHistory_ReachesAsFarAsTheBucket(t *testing.T) {
 	r.setAs(t, "bob", "h", "web", wire.Up)
 	lines, h := r.historyLines(t, "h", wire.HistoryQuery{})
 	if expectLines(t, lines, "3 bob id-bob{web:{from:null,to:{up}}}"); h.Complete {
-		t.Error("a purge took nothing away")
+		t.Error("the purge discarded no revision")
 	}
 }
 
-// A page is as long as fits a message, and a change that fits none is listed without its agents.
+// A page fits in one message. A change that is too large by itself is listed without its agents.
 func TestHistory_FitsAMessage(t *testing.T) {
 	r := newFixture()
 	big := func(state string) []byte {

@@ -31,7 +31,7 @@ var labelCodec = store.Codec[*fleet.Labels]{
 }
 
 // label handles the request muster.declare.label.<hive>, which sets and removes labels and replies
-// with the result. r.IDs[0] is the hive's name.
+// with the result.
 func (f *function) label(ctx context.Context, r *spec.Request[wire.Label]) (any, error) {
 	if err := checkLabel(r.Body); err != nil {
 		return nil, err
@@ -109,16 +109,13 @@ func (f *function) removeLabels(ctx context.Context, hive string, revision uint6
 	if revision == 0 || f.labels == nil {
 		return nil
 	}
-	// UpdateAlone is a compare-and-set loop whose callback may read other data. at.Revision is the
-	// record's current revision, or 0 if it is deleted. at.Last is the key's latest revision, even
-	// if that is a delete marker. The Verdict says whether to write or delete the record.
 	_, err := f.labels.UpdateAlone(ctx, hive, store.Origin{}, func(current *fleet.Labels, at store.Position) (store.Decision, error) {
 		// Delete the whole record if it is still at revision. If it is already deleted, do nothing.
 		if at.Revision <= revision {
 			return store.Decision{Removed: at.Revision == revision}, nil
 		}
-		// The record has changed since. Remove only the old labels that kept their value in every
-		// later revision. f.labelLog is the bucket behind f.labels, with its history.
+		// The record has changed since. Remove only the old labels that kept their value in every later
+		// revision.
 		stored, err := store.ReadAt(ctx, f.labelLog, revision)
 		if err != nil {
 			return store.Decision{}, err

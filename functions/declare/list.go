@@ -13,7 +13,7 @@ import (
 	"muster/wire"
 )
 
-// This file implements the paginated list of hives (managed hosts).
+// This file implements the paginated list of hives.
 
 const (
 	// maxListEntrySize is an upper bound on the encoded size of one hive in a list reply, in bytes.
@@ -22,15 +22,13 @@ const (
 	listFallbackDelay = time.Second
 )
 
-// list implements the declare.list request, which returns one page of the hives that have a
-// declaration (desired state), optionally selected by labels. The page reflects every write that
-// was acknowledged before the request.
+// list implements the declare.list request, which returns one page of the hives that have a declaration,
+// optionally selected by labels. The page reflects every write that was acknowledged before the request.
 //
-// The page normally comes from the in-memory index (fi.census), after Sync has waited for the index
-// to catch up with the KV buckets of declarations and labels. After a start or reconnect, catching
-// up means reading the whole fleet. So if the index is slow and the request has no label selector,
-// list also reads the page directly from the bucket of declarations (fi.deps.Wanted), and returns
-// the result that is ready first.
+// The page normally comes from the in-memory index, after Sync has waited for the index to catch up with
+// the KV buckets of declarations and labels. After a start or reconnect, catching up means reading the
+// whole fleet. So if the index is slow and the request has no label selector, list also reads the page
+// directly from the bucket of declarations, and returns the result that is ready first.
 func (fi *fleetIndex) list(ctx context.Context, r *spec.Request[wire.HiveQuery]) (any, error) {
 	q := r.Body
 	// 1 is the number of names in a key: only the hive's

@@ -52,15 +52,15 @@ func TestList_Pages(t *testing.T) {
 		page        wire.HiveQuery
 		hives, next string
 	}{
-		"all, in the order of bytes":   {wire.HiveQuery{}, "B a c d e", ""},
+		"all, in byte order":           {wire.HiveQuery{}, "B a c d e", ""},
 		"the first two":                {wire.HiveQuery{Limit: 2}, "B a", "a"},
 		"the next two":                 {wire.HiveQuery{After: "a", Limit: 2}, "c d", "d"},
 		"the last one":                 {wire.HiveQuery{After: "d", Limit: 2}, "e", ""},
 		"exactly as many as there are": {wire.HiveQuery{Limit: 5}, "B a c d e", ""},
 		"one less":                     {wire.HiveQuery{Limit: 4}, "B a c d", "d"},
-		"behind the last":              {wire.HiveQuery{After: "e"}, "", ""},
-		"behind all":                   {wire.HiveQuery{After: "zz"}, "", ""},
-		"behind one that is not there": {wire.HiveQuery{After: "b", Limit: 1}, "c", "c"},
+		"after the last":               {wire.HiveQuery{After: "e"}, "", ""},
+		"after all hives":              {wire.HiveQuery{After: "zz"}, "", ""},
+		"after an unknown hive":        {wire.HiveQuery{After: "b", Limit: 1}, "c", "c"},
 		"limit 0 is the default":       {wire.HiveQuery{Limit: 0}, "B a c d e", ""},
 		"limit 1":                      {wire.HiveQuery{Limit: 1}, "B", "B"},
 		"limit 1000":                   {wire.HiveQuery{Limit: 1000}, "B a c d e", ""},
@@ -71,19 +71,19 @@ func TestList_Pages(t *testing.T) {
 	}
 }
 
-func TestList_RefusesWrongPages(t *testing.T) {
+func TestList_RejectsInvalidPages(t *testing.T) {
 	r := newFixture()
 	for name, c := range map[string]struct {
 		page  wire.HiveQuery
 		field string
 	}{
-		"limit below 1":      {wire.HiveQuery{Limit: -1}, "limit"},
-		"limit far below":    {wire.HiveQuery{Limit: -1 << 62}, "limit"},
-		"limit above 1000":   {wire.HiveQuery{Limit: 1001}, "limit"},
-		"after is no name":   {wire.HiveQuery{After: "a b"}, "after"},
-		"after is a pattern": {wire.HiveQuery{After: ">"}, "after"},
-		"after is a memo":    {wire.HiveQuery{After: "_req"}, "after"},
-		"after is too long":  {wire.HiveQuery{After: strings.Repeat("a", 65)}, "after"},
+		"limit below 1":               {wire.HiveQuery{Limit: -1}, "limit"},
+		"very negative limit":         {wire.HiveQuery{Limit: -1 << 62}, "limit"},
+		"limit above 1000":            {wire.HiveQuery{Limit: 1001}, "limit"},
+		"after is an invalid name":    {wire.HiveQuery{After: "a b"}, "after"},
+		"after is a pattern":          {wire.HiveQuery{After: ">"}, "after"},
+		"after is an idempotency key": {wire.HiveQuery{After: "_req"}, "after"},
+		"after is too long":           {wire.HiveQuery{After: strings.Repeat("a", 65)}, "after"},
 	} {
 		_, err := r.newIndex().list(context.Background(), &runtime.Request[wire.HiveQuery]{Body: c.page})
 		e, ok := errors.AsType[*wire.Error](err)
@@ -93,14 +93,14 @@ func TestList_RefusesWrongPages(t *testing.T) {
 	}
 }
 
-func TestList_OfNothing(t *testing.T) {
+func TestList_EmptyFleet(t *testing.T) {
 	got := newFixture().listPage(t, wire.HiveQuery{})
 	if got.Hives == nil || len(got.Hives) != 0 || got.Next != "" {
 		t.Errorf("%+v, want an empty array", got)
 	}
 }
 
-func TestList_Lines(t *testing.T) {
+func TestList_Entries(t *testing.T) {
 	r := newFixture()
 	r.mustSet(t, "a", "x", wire.Up)
 	r.mustSet(t, "a", "y", wire.Destroyed)
@@ -112,7 +112,7 @@ func TestList_Lines(t *testing.T) {
 	r.mustSet(t, "purged", "x", wire.Up)
 	r.wantedLog.Delete("purged", true)
 	for _, key := range []string{"_foreign", "a=b", "a/b", strings.Repeat("x", 65)} {
-		r.wantedLog.Put(key, []byte(`{"agents":{}}`)) // legal keys, but no hives
+		r.wantedLog.Put(key, []byte(`{"agents":{}}`)) // valid keys, but invalid hive names
 	}
 	want := wire.Hives{Hives: []wire.HiveLine{
 		{Hive: "a", Revision: 2, Agents: 2},
@@ -125,7 +125,7 @@ func TestList_Lines(t *testing.T) {
 	}
 }
 
-// A page may be short, even empty, when its hives are gone; following next still shows every hive once.
+// A page may be short or empty if its hives were removed.
 func TestList_FollowingNextShowsEveryHiveOnce(t *testing.T) {
 	r := newFixture()
 	var want []string
@@ -138,7 +138,7 @@ func TestList_FollowingNextShowsEveryHiveOnce(t *testing.T) {
 		default:
 			want = append(want, hive)
 		}
-		r.wantedLog.Put(hive+"=x", []byte(`{}`)) // sorts right behind it
+		r.wantedLog.Put(hive+"=x", []byte(`{}`)) // sorts directly after the hive's key
 	}
 	for limit := 1; limit <= 7; limit++ {
 		var got []string
@@ -169,13 +169,12 @@ type smallValueLog struct {
 
 func (t smallValueLog) MaxValue() int { return t.max }
 
-// A page is cut to what fits a message.
 func TestPageFitsAMessage(t *testing.T) {
 	r := newFixture()
 	const limit = 16 << 10
 	all := newFleetIndex(Deps{Wanted: smallValueLog{r.wantedLog, limit}})
 	for i := range 300 {
-		r.wantedLog.Put(fmt.Sprintf("%03d%s", i, strings.Repeat("h", 61)), []byte(`[]`)) // the longest lines there are
+		r.wantedLog.Put(fmt.Sprintf("%03d%s", i, strings.Repeat("h", 61)), []byte(`[]`)) // the longest possible entries
 	}
 	seen := 0
 	for p := (wire.HiveQuery{}); ; {
@@ -209,7 +208,7 @@ func (e blockingLog) Last(ctx context.Context, key string) (wire.Revision, error
 	return e.Log.Last(ctx, key)
 }
 
-func TestList_AnswersBeforeTheFleetIsRead(t *testing.T) {
+func TestList_RepliesBeforeTheIndexIsLoaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture()
 		for _, key := range []string{"a", "b", "b=x", "d", "z"} {

@@ -45,8 +45,8 @@ func (m *model) change(want map[string]wire.State, create bool, ifRevision *uint
 	return next, changed, ""
 }
 
-// Random requests, one after the other, each held against the model: its answer in full, and what a view shows.
-func TestModel_Property_EveryAnswerIsTheModels(t *testing.T) {
+// Each reply to a random sequence of requests, and the view after it, must equal the model's.
+func TestModel_Property_RepliesMatchTheModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		r := newFixture()
 		m := &model{agents: map[string]wire.State{}}
@@ -122,7 +122,7 @@ func view(t *testing.T, rt *rapid.T, r *fixture, m *model) {
 	got, err := call(t, r.view, struct{}{}, "h")
 	if m.revision == 0 {
 		if err == nil || err.Code != wire.HiveNotDeclared {
-			rt.Fatalf("view of what is not declared: %+v, %v", got, err)
+			rt.Fatalf("view of an undeclared hive: %+v, %v", got, err)
 		}
 		return
 	}

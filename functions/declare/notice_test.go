@@ -50,7 +50,7 @@ func TestNotices_UndeclaredHivesAgentsAndWarnings(t *testing.T) {
 		for q, more := (wire.HiveQuery{Limit: 1}), true; more; more = q.After != "" {
 			page := fleetOf(t, all, q)
 			if paged, q.After = append(paged, page.Notices[0].Hive), page.Next; q.After != "" && !strings.HasPrefix(q.After, "silent.") {
-				t.Errorf("an older replica would refuse the cursor %s", q.After)
+				t.Errorf("an older replica would reject the cursor %s", q.After)
 			}
 		}
 		expectLines(t, paged, "extra", "wiped", "typo", "new")

@@ -33,7 +33,7 @@ func TestPatch(t *testing.T) {
 	}
 }
 
-func TestPatch_SetTakesItAndCreateDoesNot(t *testing.T) {
+func TestPatch_IsAcceptedBySetButNotByCreate(t *testing.T) {
 	r := newFixture()
 	r.runCommand(t, `set a paused {"n":1}`)
 	if d, err := call(t, r.set, wire.Set{Patch: `{ "m": 2 }`}, "h", "a"); err != nil || d.Agents["a"] != (wire.Agent{State: wire.Paused, Config: `{"m":2,"n":1}`}) {

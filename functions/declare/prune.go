@@ -12,24 +12,23 @@ import (
 	"muster/wire"
 )
 
-// prune implements the prune op. A destroyed agent (workload) stays in the declaration (desired
-// state) of its hive (host) as a tombstone, and prune removes those tombstones.
+// prune implements the prune op. A destroyed agent stays in the declaration of its hive as a
+// tombstone, and prune removes those tombstones.
 //
 // An agent that is created over a tombstone gets a [wire.Replaces] field, which makes the hive
 // destroy the old agent first. After a prune there is no tombstone and hence no such field. So a
 // tombstone is pruned only once the hive has confirmed that the old agent is gone. It is also
-// retained while an unfinished rollout (a staged change to many hives) changes the agent, or
-// an app has its name, because they would declare the agent again.
+// retained while an unfinished rollout changes the agent, or an app has its name, because they
+// would declare the agent again.
 func (f *function) prune(ctx context.Context, r *spec.Request[wire.Prune]) (any, error) {
-	hive, origin := r.IDs[0], r.Origin // origin identifies the request to the store
+	hive, origin := r.IDs[0], r.Origin
 	// Note carries the reply out of the callback. The store saves it in the request's idempotency
 	// record, so that a retry gets the same reply.
 	origin.Note = new([]byte)
 	if r.Body.DryRun {
 		origin.MemoKey = "" // a dry run uses no idempotency record
 	}
-	// UpdateAlone is a compare-and-set update that is not batched with other updates. It calls the
-	// callback again after a conflict, and writes d only if the verdict is Changed.
+	// The callback runs again after a conflict.
 	updated, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (store.Decision, error) {
 		if at.Revision == 0 {
 			return store.Decision{}, wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared", hive)

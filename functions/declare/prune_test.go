@@ -93,8 +93,9 @@ func TestPrune_KeepsWhatUnfinishedRolloutsName(t *testing.T) {
 	}
 }
 
-// Agents with new names come and go until their tombstones fill the record. Pruning makes room.
-func TestDestroyedAgents_UseNoConfigLimit(t *testing.T) {
+// Agents with new names are created and destroyed until their tombstones fill the record. Pruning
+// frees the space.
+func TestDestroyedAgents_UseNoConfigQuota(t *testing.T) {
 	r := newFixture()
 	r.declarations = store.New(smallValueLog{r.wantedLog, 2 * wire.ConfigsPerHive}, codec, store.Config{})
 	create := wire.Set{State: wire.Up, Config: wire.Config(`{"a":"` + strings.Repeat("x", 482) + `"}`), Reply: wire.ReplyBrief}

@@ -25,24 +25,24 @@ func origin(op, hive, agent, id string, s wire.State) store.Origin {
 	return store.Origin{RequestID: id, Digest: string(s), MemoKey: wire.IdempotencyKey(op, []string{hive, agent}, id)}
 }
 
-// Of many who create the same agent at once, on two replicas, one creates it.
+// Exactly one of many concurrent creates of an agent, on two replicas, takes effect.
 func TestOneOfManyCreatesWins(t *testing.T) {
 	const rounds, callers = 100, 32
 	r := newFixture()
 	replicas := []*fixture{r, r.replica(r.wantedLog)}
 	for round := range rounds {
 		r.wantedLog.Delete("h", round%2 == 1)
-		answers := make([]chan outcome, callers)
+		outcomes := make([]chan outcome, callers)
 		states := make([]wire.State, callers)
 		for i := range callers {
 			states[i] = []wire.State{wire.Up, wire.Offline, wire.Paused}[rand.IntN(3)]
-			answers[i] = startRequest(t, replicas[i%2].create, &runtime.Request[wire.Set]{
+			outcomes[i] = startRequest(t, replicas[i%2].create, &runtime.Request[wire.Set]{
 				IDs: []string{"h", "a"}, Body: wire.Set{State: states[i]},
 				Origin: origin("create", "h", "a", fmt.Sprintf("r%d-%d", round, i), states[i]),
 			})
 		}
 		winner, made := -1, wire.State("")
-		for i, a := range answers {
+		for i, a := range outcomes {
 			d, err := awaitReply(t, a)
 			switch {
 			case err != nil:
@@ -60,24 +60,24 @@ func TestOneOfManyCreatesWins(t *testing.T) {
 	}
 }
 
-func TestWriters_OnOneHiveAllSucceedAndNoneIsLost(t *testing.T) {
+func TestConcurrentWriters_AllSucceedAndNoChangeIsLost(t *testing.T) {
 	const callers = 64
 	r := newFixture()
 	replicas := []*fixture{r, r.replica(r.wantedLog)}
-	var answers []chan outcome
+	var outcomes []chan outcome
 	for i := range callers {
-		answers = append(answers, startRequest(t, replicas[i%2].set, &runtime.Request[wire.Set]{
+		outcomes = append(outcomes, startRequest(t, replicas[i%2].set, &runtime.Request[wire.Set]{
 			IDs: []string{"h", fmt.Sprint("a", i)}, Body: wire.Set{State: wire.Up},
 		}))
 	}
-	for i, a := range answers {
+	for i, a := range outcomes {
 		d, err := awaitReply(t, a)
 		if err != nil || !d.Changed || d.Agents[fmt.Sprint("a", i)].State != wire.Up {
 			t.Fatalf("caller %d: %+v, %v", i, d, err)
 		}
 	}
 	if d, err := call(t, r.view, struct{}{}, "h"); err != nil || len(d.Agents) != callers {
-		t.Errorf("%d of %d agents are there, %v", len(d.Agents), callers, err)
+		t.Errorf("%d of %d agents are stored, %v", len(d.Agents), callers, err)
 	}
 }
 
@@ -105,8 +105,8 @@ func (g blockedWriteLog) Send(e store.Entry, callback func(uint64, error)) {
 	}()
 }
 
-// What a stopped replica was about to write before the destroy must not come true afterwards.
-func TestAStoppedReplicaBringsNothingBack(t *testing.T) {
+// A write that a suspended replica prepared before a destroy must not take effect after it.
+func TestSuspendedReplicaDoesNotUndoADestroy(t *testing.T) {
 	for _, ifRevision := range []bool{false, true} {
 		for _, withID := range []bool{false, true} {
 			r := newFixture()
@@ -139,7 +139,7 @@ func TestAStoppedReplicaBringsNothingBack(t *testing.T) {
 	}
 }
 
-// After a destroy was acknowledged no redeclare succeeds, however many try.
+// No concurrent set succeeds after a destroy was acknowledged.
 func TestDestroyedStaysDestroyed(t *testing.T) {
 	const callers = 16
 	r := newFixture()
@@ -169,7 +169,7 @@ func TestDestroyedStaysDestroyed(t *testing.T) {
 					}
 					switch d, err := call(t, me.set, body, "h", name); {
 					case err == nil && after > 0:
-						t.Errorf("after the destroy a redeclare succeeds: %+v", d)
+						t.Errorf("a set succeeded after the destroy: %+v", d)
 						return
 					case err != nil && err.Code != wire.AgentDestroyed && err.Code != wire.RevisionMismatch:
 						t.Errorf("redeclare: %v", err)
@@ -184,7 +184,7 @@ func TestDestroyedStaysDestroyed(t *testing.T) {
 		close(done)
 		stop.Wait()
 		if d, err := call(t, r.create, wire.Set{State: wire.Up}, "h", name); err != nil || !d.Changed || d.Agents[name].State != wire.Up {
-			t.Errorf("create brings it back: %+v, %v", d, err)
+			t.Errorf("create after the destroy: %+v, %v", d, err)
 		}
 	}
 }

@@ -20,20 +20,18 @@ import (
 	"muster/wire"
 )
 
-// This file implements the remove op, which deletes a hive (a managed host) from three buckets:
-// first its declaration (desired state), and then its report (observed state) and labels. The
-// deletions are not atomic, so a repeated request finishes a removal that was interrupted.
+// This file implements the remove op, which deletes a hive from three buckets: first its
+// declaration, and then its report and labels. The deletions are not atomic, so a repeated request
+// finishes a removal that was interrupted.
 
-// removal is the state that a repeated request needs to finish a removal. It is stored in the
-// request's idempotency record (the saved outcome that a retry with the same request id receives)
-// and, except for Revision, in the headers of the declaration's delete marker.
+// removal is the state that a repeated request needs to finish a removal. It is stored in the request's
+// idempotency record and, except for Revision, in the headers of the declaration's delete marker.
 type removal struct {
 	// Revision is the revision of an existing delete marker, or 0 if this request writes the marker.
 	Revision uint64 `json:"revision"`
 	// Labels is the revision of the hive's labels at the time of removal, or 0 if it had none.
 	Labels uint64 `json:"labels"`
-	// Unconfirmed lists up to maxListedAgents agents (workloads) whose destruction the hive has not
-	// confirmed.
+	// Unconfirmed lists up to maxListedAgents agents whose destruction the hive has not confirmed.
 	Unconfirmed []string `json:"unconfirmed,omitempty"`
 }
 
@@ -92,12 +90,11 @@ func (r removal) header() map[string]string {
 // event. It then deletes the report and labels. It deletes them even if the marker already exists,
 // because the process that wrote the marker may have crashed before deleting them.
 func (f *function) tryRemove(ctx context.Context, r *spec.Request[wire.RemoveHive]) (any, error) {
-	hive, origin := r.IDs[0], r.Origin // IDs holds the names in the request's subject
+	hive, origin := r.IDs[0], r.Origin
 	if r.Body.Confirm != hive {
 		return nil, wire.Invalid("confirm", "confirm must be the name of the hive, %s", hive)
 	}
 	origin.Note = new([]byte) // carries the removal into the idempotency record and result.Note
-	// UpdateAlone is a compare-and-set loop. The callback's Verdict is the write to make, if any.
 	result, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (v store.Decision, err error) {
 		var plan removal
 		if at.Revision == 0 { // already removed, or never declared

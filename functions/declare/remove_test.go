@@ -54,7 +54,7 @@ func TestLabel(t *testing.T) {
 	}
 }
 
-func TestRemove_OnlyWhatIsDeclaredAndDestroyed(t *testing.T) {
+func TestRemove_NeedsADeclaredHiveWithOnlyDestroyedAgents(t *testing.T) {
 	r := newFixture()
 	for _, c := range [][2]string{
 		{"elsewhere", "HiveNotDeclared"}, {"set a offline", "AgentsNotDestroyed"}, {"put [", "CorruptRecord"}, {`put {"a":{"state":"destroyed"}}`, ""},
@@ -65,12 +65,13 @@ func TestRemove_OnlyWhatIsDeclaredAndDestroyed(t *testing.T) {
 		}
 	}
 	if _, err := call(t, r.view, struct{}{}, "h"); err == nil || err.Code != wire.HiveNotDeclared {
-		t.Errorf("a view of it: %v", err)
+		t.Errorf("view after the removal: %v", err)
 	}
 }
 
-// A removal that was cut short behind its write is finished by its repetition, and no repetition takes what came later.
-func TestRemove_ReportAndLabelsFollow(t *testing.T) {
+// A repeat finishes a removal that was interrupted after its delete marker, and deletes nothing
+// that was written later.
+func TestRemove_DeletesReportAndLabels(t *testing.T) {
 	for _, id := range []string{"", "once"} {
 		r := newFixture()
 		r.runCommand(t, "set a up")
@@ -84,7 +85,7 @@ func TestRemove_ReportAndLabelsFollow(t *testing.T) {
 			return nil
 		})
 		if _, err := r.removeAs(id, true); err == nil || err.Details["outcome"] != wire.Recorded {
-			t.Fatalf("cut short: %v", err)
+			t.Fatalf("interrupted: %v", err)
 		}
 		fault(nil)
 		_, marker := r.stored(t, "h")

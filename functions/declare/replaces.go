@@ -2,10 +2,9 @@ package declare
 
 import "muster/wire"
 
-// When an agent (a workload) is created in place of a destroyed agent of the same name, its
-// "replaces" field records the last KV revision of the host's declaration (desired state) that held
-// the old agent. The hive (host) destroys any agent of that name from that revision or earlier
-// before it starts the new one.
+// When an agent is created in place of a destroyed agent of the same name, its "replaces" field
+// records the last KV revision of the hive's declaration that held the old agent. The hive destroys
+// any agent of that name from that revision or earlier before it starts the new one.
 //
 // A genuine value is always lower than the revision that stores it. Any other value is "foreign":
 // it was copied from another bucket, whose revision numbers are unrelated. A hive ignores a value

@@ -5,10 +5,8 @@ import (
 	"strconv"
 )
 
-// declarationReply is the reply to the set, create, apply, view and undo requests. It shows a
-// declaration, the desired state of the agents (workloads) on one hive (host). It encodes as a
-// [wire.Declaration], but reuses the already encoded agents instead of marshalling them for each
-// reply.
+// declarationReply is the reply to the set, create, apply, view and undo requests. It encodes as a
+// [wire.Declaration], but reuses the already encoded agents instead of marshalling them for each reply.
 type declarationReply struct {
 	hive        string
 	revision    uint64 // of the declaration in its KV bucket

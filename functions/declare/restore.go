@@ -14,8 +14,8 @@ import (
 	"muster/wire"
 )
 
-// This file maintains the [wire.Restored] mark, which keeps a hive (managed host) from applying a
-// declaration (desired state) that a backup has brought back.
+// This file maintains the [wire.Restored] mark, which keeps a hive from applying a declaration that
+// was restored from a backup.
 
 // markRestored marks every declaration with the given restore id. It skips unreadable ones, which
 // no hive applies.

@@ -9,8 +9,8 @@ import (
 	"muster/wire"
 )
 
-// FuzzRewrite takes any stored value, sets or creates one agent in it, stores it and reads it again. Whatever else was in
-// the record must be there afterwards, to the byte, by the standard library's reading of both.
+// FuzzRewrite sets or creates one agent in an arbitrary stored value, and encodes the result. The
+// rest of the record must be preserved byte for byte, as decoded by the standard library.
 func FuzzRewrite(f *testing.F) {
 	f.Add([]byte(`{"agents":{"a":{"state":"up"}}}`), "a", byte(3), false)
 	f.Add([]byte(`{ "x" : 9007199254740993, "agents" : { "b" : { "state" : "\u0075p", "y":[1, 2] } } }`), "a", byte(0), true)
@@ -18,26 +18,26 @@ func FuzzRewrite(f *testing.F) {
 		d, err := decodeDocument(value)
 		if err != nil {
 			if d != nil {
-				t.Fatal("a document and an error")
+				t.Fatal("decoding returned both a document and an error")
 			}
 			return
 		}
 		if !json.Valid(value) {
-			t.Fatal("what is no JSON was read")
+			t.Fatal("invalid JSON was decoded")
 		}
 		before, unique := unpack(t, value)
 		first := encodeString(d)
 		checkSameRecord(t, "written again", first, before, unique)
 		if again, err := decodeDocument([]byte(first)); err != nil || agentStates(again) != agentStates(d) {
-			t.Fatalf("written again as %s: %v", first, err)
+			t.Fatalf("re-encoded as %s: %v", first, err)
 		}
 		if !wire.ValidName(name) {
-			return // the door does not let it in
+			return // request validation rejects it
 		}
 		c := change{agent: name, state: wire.States()[int(state)%len(wire.States())], isCreate: create}
 		next, changed, err := applyToCopy(d, largeLimit, c)
 		if encodeString(d) != first {
-			t.Fatalf("the document others read is now %s", encodeString(d))
+			t.Fatalf("the shared document was modified: %s", encodeString(d))
 		}
 		if !changed {
 			if encodeString(next) != first {
@@ -64,7 +64,7 @@ func FuzzRewrite(f *testing.F) {
 			after, _ := unpack(t, []byte(stored))
 			own := otherFields(t, before.agents[name])
 			if !maps.EqualFunc(own, otherFields(t, after.agents[name]), equal) {
-				t.Fatalf("the agent's own members: %s are now %s", before.agents[name], after.agents[name])
+				t.Fatalf("the agent's other fields changed from %s to %s", before.agents[name], after.agents[name])
 			}
 			before.agents[name] = after.agents[name]
 		}
@@ -102,7 +102,7 @@ func unpack(t *testing.T, value []byte) (r record, unique bool) {
 func checkSameRecord(t *testing.T, what, value string, want record, unique bool) {
 	t.Helper()
 	if !json.Valid([]byte(value)) {
-		t.Fatalf("%s: no JSON: %s", what, value)
+		t.Fatalf("%s: invalid JSON: %s", what, value)
 	}
 	got, _ := unpack(t, []byte(value))
 	if unique && !(maps.EqualFunc(got.top, want.top, equal) && maps.EqualFunc(got.agents, want.agents, equal)) {

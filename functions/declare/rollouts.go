@@ -11,13 +11,10 @@ import (
 	"muster/wire"
 )
 
-// A rollout changes agents (workloads) on many hives (hosts) in steps. The prune op removes the
-// entries of destroyed agents from a hive's desired state. It must not remove an agent that an
-// unfinished rollout will change, because the rollout would then declare the agent again. This file
-// finds such agents by reading the rollout service's bucket, f.rolloutBucket.
+// The prune op must not remove an agent that an unfinished rollout will change, because the rollout
+// would then declare the agent again. This file finds such agents in the bucket of rollouts.
 
-// unfinishedStages are the states in which a rollout may still change hives. "Returning" means
-// rolling back.
+// unfinishedStages are the states in which a rollout may still change hives.
 var unfinishedStages = []wire.RolloutStage{wire.RolloutRunning, wire.RolloutPaused, wire.RolloutHalted, wire.RolloutReturning}
 
 // findRolloutsByAgent returns a map from agent name to the name of an unfinished rollout that

@@ -12,14 +12,12 @@ import (
 	"muster/wire"
 )
 
-// This file implements the set, create, apply and view ops, which write and read the declaration of
-// a hive (a managed host): the desired state of each of its agents (workloads). set adds or changes
-// one agent, create adds one only if it is absent or destroyed, and apply sets several atomically.
+// This file implements the set, create, apply and view ops, which write and read a hive's
+// declaration. set adds or changes one agent, create adds one only if it is absent or destroyed,
+// and apply sets several atomically.
 //
 // The handlers do not block, and call respond exactly once. A request's IDs are the names in its
-// NATS subject: the hive, and for set and create also the agent. Its Origin identifies the request
-// and its user. f.declarations is the store. Its ViewThen reads a hive's declaration and its
-// UpdateThen modifies it; both pass the result to a callback.
+// NATS subject: the hive, and for set and create also the agent.
 
 func (f *function) set(ctx context.Context, r *spec.Request[wire.Set], respond func(any, error)) {
 	f.setOrCreate(ctx, r, false, respond)
@@ -179,8 +177,7 @@ func revisionMismatch(hive string, revision uint64) error {
 // returns other errors unchanged.
 func withRecordLocation(err error, hive string, revision uint64) error {
 	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CorruptRecord {
-		// BucketWanted is the bucket of declarations. A revision that the error already has is
-		// kept.
+		// A revision that the error already has is kept.
 		return e.With("bucket", wire.BucketWanted).With("key", hive).With("revision", cmp.Or[any](e.Details["revision"], revision))
 	}
 	return err

@@ -19,7 +19,7 @@ func checkSize(t interface {
 }, d *document) {
 	t.Helper()
 	if n := len(encodeString(d)); n > d.size {
-		t.Errorf("stored in %d bytes, said to take %d: %s", n, d.size, encodeString(d))
+		t.Errorf("encoded in %d bytes, but size is %d: %s", n, d.size, encodeString(d))
 	}
 	headroom := 0
 	for _, a := range d.agents {
@@ -28,7 +28,7 @@ func checkSize(t interface {
 		}
 	}
 	if headroom != d.headroom {
-		t.Errorf("agents can grow by %d bytes, said to be %d: %s", headroom, d.headroom, agentStates(d))
+		t.Errorf("agents can grow by %d bytes, but headroom is %d: %s", headroom, d.headroom, agentStates(d))
 	}
 }
 
@@ -40,47 +40,47 @@ func TestSize_OfPlainRecordsIsExact(t *testing.T) {
 		d := mustDecode(t, record)
 		comma := min(len(d.agents), 1)
 		if d.size != len(record)+comma {
-			t.Errorf("%s takes %d bytes, said to take %d", record, len(record), d.size-comma)
+			t.Errorf("%s takes %d bytes, but size is %d", record, len(record), d.size-comma)
 		}
 		got, _, err := applyToCopy(d, largeLimit, setTo("zz", wire.Up), setTo("0", wire.Destroyed))
 		if err != nil || got.size != len(encodeString(got))+1 {
-			t.Errorf("%s takes %d bytes, said to take %d, %v", encodeString(got), len(encodeString(got)), got.size-1, err)
+			t.Errorf("%s takes %d bytes, but size is %d, %v", encodeString(got), len(encodeString(got)), got.size-1, err)
 		}
 	}
 }
 
-// Whatever a reply carries beside the agents fits into envelope.
-func TestSize_EnvelopeOfTheLongestReply(t *testing.T) {
+// replyOverhead covers everything in a reply except the agents.
+func TestSize_OverheadOfTheLongestReply(t *testing.T) {
 	d := declarationReply{hive: strings.Repeat("h", 64), revision: math.MaxUint64, changed: false, agents: []byte{}}
 	if n := len(d.AppendJSON(nil)); n > replyOverhead {
-		t.Errorf("%d bytes, envelope is %d", n, replyOverhead)
+		t.Errorf("%d bytes, but replyOverhead is %d", n, replyOverhead)
 	}
 }
 
-// Past the limit TooLarge with both sizes and nothing changed; what is there can still be
-// changed; it stays possible to destroy every agent; and a small hive is no worse off.
+// A change that exceeds the limit fails with TooLarge and both sizes, and modifies nothing.
+// Existing agents can still be changed and destroyed, and other hives are unaffected.
 func TestRecordUpToTheLimit(t *testing.T) {
 	for _, limit := range []int{1000, 8 << 10} {
 		for _, state := range wire.States() {
 			d := codec.New()
-			var refused *wire.Error
-			for i := 0; refused == nil; i++ {
+			var rejected *wire.Error
+			for i := 0; rejected == nil; i++ {
 				next, changed, err := applyToCopy(d, limit, setTo(fmt.Sprintf("agent-%05d-%s", i, strings.Repeat("x", i%40)), state))
 				if err != nil {
-					refused = wire.AsError(err)
+					rejected = wire.AsError(err)
 					if changed || encodeString(next) != encodeString(d) {
-						t.Fatalf("the refused agent is there")
+						t.Fatalf("the rejected agent was added")
 					}
 					break
 				}
 				d = next
 			}
-			size, _ := refused.Details["size"].(int)
-			if refused.Code != wire.TooLarge || refused.Details["limit"] != limit || size <= limit || size > limit+200 {
-				t.Fatalf("limit %d: %v, details %v", limit, refused, refused.Details)
+			size, _ := rejected.Details["size"].(int)
+			if rejected.Code != wire.TooLarge || rejected.Details["limit"] != limit || size <= limit || size > limit+200 {
+				t.Fatalf("limit %d: %v, details %v", limit, rejected, rejected.Details)
 			}
 			if used := len(encodeString(d)); used < limit*3/4-400 {
-				t.Errorf("limit %d: refused at %d bytes already", limit, used)
+				t.Errorf("limit %d: rejected at only %d bytes", limit, used)
 			}
 			moves := []wire.State{wire.Up, wire.Offline, wire.Paused, wire.Destroyed}
 			if state == wire.Destroyed {
@@ -114,20 +114,20 @@ func checkFits(t *testing.T, d *document, limit int) {
 	}
 }
 
-func TestSize_ApplyIsRefusedAsAWhole(t *testing.T) {
+func TestSize_ApplyIsRejectedAtomically(t *testing.T) {
 	d := mustDecode(t, `{"agents":{"a":{"state":"up"}}}`)
 	got, changed, err := applyToCopy(d, 250, setTo("a", wire.Paused), setTo("b", wire.Up), setTo("c", wire.Up), setTo("d", wire.Up))
 	if changed || wire.AsError(err).Code != wire.TooLarge || encodeString(got) != encodeString(d) {
 		t.Errorf("changed %v, %v, %s", changed, err, encodeString(got))
 	}
 	if got, changed, err := applyToCopy(d, 250, setTo("a", wire.Paused), setTo("b", wire.Up)); !changed || err != nil {
-		t.Errorf("what fits: changed %v, %v, %s", changed, err, encodeString(got))
+		t.Errorf("a change that fits: changed %v, %v, %s", changed, err, encodeString(got))
 	}
 }
 
-// One that an operator made too large by hand, or that was stored when the limit was a greater one, is no trap: a change
-// that changes nothing is still no error.
-func TestSize_NothingToDoIsNeverTooLarge(t *testing.T) {
+// A no-op succeeds even on a record that exceeds the limit, because it was edited manually or
+// stored under a higher limit.
+func TestSize_NoOpIsNeverTooLarge(t *testing.T) {
 	d := mustDecode(t, `{"agents":{"a":{"state":"up"}}}`)
 	if _, changed, err := applyToCopy(d, 10, setTo("a", wire.Up), createAs("a", wire.Paused)); changed || err != nil {
 		t.Errorf("changed %v, %v", changed, err)
@@ -170,7 +170,7 @@ var (
 	})
 )
 
-func TestSize_Property_IsAnUpperBoundOfEveryRecordWeWrite(t *testing.T) {
+func TestSize_Property_IsAnUpperBoundOfEveryWrittenRecord(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		record := anyRecord.Draw(t, "record")
 		d, err := decodeDocument([]byte(record))
@@ -190,7 +190,7 @@ func TestSize_Property_IsAnUpperBoundOfEveryRecordWeWrite(t *testing.T) {
 					t.Fatalf("%d bytes past the limit", n+replyOverhead-limit)
 				}
 			} else if encodeString(next) != encodeString(d) {
-				t.Fatalf("changed though it says it is not (%v): %s", err, encodeString(next))
+				t.Fatalf("modified, although no change was reported (%v): %s", err, encodeString(next))
 			}
 			if rapid.Bool().Draw(t, "stored and read again") {
 				old := next

@@ -9,8 +9,8 @@ import (
 	"muster/wire"
 )
 
-// This file reads and compares past revisions of a declaration, which is the desired state of the
-// agents (workloads) on one hive (host). The history, undo, prune and remove operations use it.
+// This file reads and compares past revisions of a declaration. The history, undo, prune and remove
+// ops use it.
 
 // snapshot is a hive's declaration at one revision.
 type snapshot struct {
@@ -26,11 +26,10 @@ func decodeSnapshot(r store.Revision) snapshot {
 	if err != nil {
 		return snapshot{r, nil}
 	}
-	// An agent's "replaces" field holds the last revision of a destroyed agent of the same name. A
-	// value that is not below r.Revision was copied from another bucket and is meaningless here.
-	// The next write to the declaration drops such a field, so drop it from the snapshot too.
-	// Otherwise undo could restore the field, and comparing the two revisions would show the agent
-	// as changed.
+	// A "replaces" value that is not below r.Revision was copied from another bucket and is
+	// meaningless here. The next write to the declaration drops such a field, so drop it from the
+	// snapshot too. Otherwise undo could restore the field, and comparing the two revisions would
+	// show the agent as changed.
 	doc.dropForeignReplaces(r.Revision)
 	return snapshot{r, doc}
 }

@@ -17,10 +17,10 @@ import (
 	"muster/wire"
 )
 
-// status implements the declare.status request. It compares the declaration (desired state) of a
-// hive (managed host) with the hive's latest report (observed state), for each agent (workload).
+// status implements the declare.status request. It compares a hive's declaration with its latest
+// report, for each agent.
 func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
-	hive := r.IDs[0] // from the request's subject
+	hive := r.IDs[0]
 	declaration, err := f.declarations.View(ctx, hive)
 	if err != nil {
 		return nil, err
@@ -122,8 +122,8 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 			}
 		}
 	}
-	s.Stale, s.InSync = h.Check() == fleet.Silent, h.Check() == fleet.InSync // Silent: no recent report
-	release := diagnosis.ReleaseOf(report)                                   // what the hive's Muster release supports
+	s.Stale, s.InSync = h.Check() == fleet.Silent, h.Check() == fleet.InSync
+	release := diagnosis.ReleaseOf(report) // what the hive's Muster release supports
 	for _, a := range declaration.agents {
 		r := report.Agents[a.name]
 		want, got, needs := a.toDeclared(), toReported(r), ""
@@ -148,8 +148,7 @@ func fillStatus(s *wire.HiveStatus, declaration *document, report *wire.Report, 
 }
 
 // hiveSyncInput returns the hive-wide input of the in-sync check, for a declaration at revision and
-// a report of the given age. Follows and WantedRevision both mean the revision that the hive was
-// applying when it reported.
+// a report of the given age.
 func hiveSyncInput(revision uint64, r *wire.Report, age time.Duration) fleet.Hive {
 	return fleet.Hive{Revision: revision, HasReport: true, Follows: r.WantedRevision, Age: age, Problem: r.Problem}
 }

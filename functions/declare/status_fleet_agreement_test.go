@@ -48,7 +48,7 @@ func TestFleet_AgreesWithStatusAfterAnyWrites(t *testing.T) {
 				r.reportedLog.Put("h", []byte(`[]`))
 			}
 			if got, want := describeByFleet(fleetOf(t, all, wire.HiveQuery{})), r.describeByStatus("h"); !strings.HasPrefix(got, want) {
-				rt.Fatalf("fleet says %s, status %s", got, want)
+				rt.Fatalf("fleet has %s, status %s", got, want)
 			}
 		}
 	})
@@ -74,7 +74,7 @@ func describeByFleet(f wire.Fleet) string {
 	case f.Worst[0].Error == "duplicate":
 		return f.Worst[0].Why + f.Worst[0].Error
 	}
-	// Descriptions of a mismatch, which declare.status does not have, are left out.
+	// Descriptions of a mismatch, which declare.status does not have, are omitted.
 	errors := maps.Clone(f.Worst[0].ByAgent)
 	maps.DeleteFunc(errors, func(name, text string) bool {
 		return !slices.Contains(f.Worst[0].Agents, name) || strings.Contains(text, " should be ") || strings.Contains(text, "declar")
@@ -133,7 +133,7 @@ func TestStatus_AdvisesToUpgradeAnOldHive(t *testing.T) {
 			t.Errorf("%s: %+v, %v", name, s, err)
 		}
 		if got := describeByFleet(fleetOf(t, r.newIndex(), wire.HiveQuery{})); got != r.describeByStatus("h") {
-			t.Errorf("%s: fleet says %s", name, got)
+			t.Errorf("%s: fleet has %s", name, got)
 		}
 	}
 }

@@ -14,17 +14,13 @@ import (
 	"muster/wire"
 )
 
-// statusSummary defines the "hives" section of `muster status` and of the web dashboard. A hive is
-// a managed host, and its agents are its workloads. More is the command that shows details, Ops
-// lists the operations that the section and the dashboard's pages of hives call, and Look fetches
-// the section's data.
+// statusSummary defines the "hives" section of `muster status` and the board.
 var statusSummary = &spec.StatusSection{
 	Title: "hives", More: "muster declare fleet", Ops: []string{"fleet", "search", "status", "view", "history"}, Look: summarize,
 }
 
-// summarize calls the fleet op and converts the reply into counts and per-hive findings, which are
-// graded Well (healthy), UnderWay (informational) or Wrong (a fault). It runs in the client, not in
-// a replica (server process).
+// summarize calls the fleet op and converts the reply into counts and graded findings. It runs in
+// the client, not in a replica.
 func summarize(ctx context.Context, call spec.AskOp) (spec.Summary, error) {
 	var f, retry wire.Fleet
 	q := wire.HiveQuery{Limit: spec.FindingsMax}
@@ -43,8 +39,8 @@ func summarize(ctx context.Context, call spec.AskOp) (spec.Summary, error) {
 	s := spec.Summary{
 		Age: time.Duration(f.AgeMS) * time.Millisecond, Stale: f.Stale,
 		Counts: []spec.Count{
-			{State: wire.HiveSilent, N: f.Silent, Grade: fleet.GradeHive(wire.HiveSilent)}, // no recent report
-			{State: wire.HiveOff, N: f.Off, Grade: fleet.GradeHive(wire.HiveOff)},          // "off" means out of sync
+			{State: wire.HiveSilent, N: f.Silent, Grade: fleet.GradeHive(wire.HiveSilent)},
+			{State: wire.HiveOff, N: f.Off, Grade: fleet.GradeHive(wire.HiveOff)},
 			{State: "in sync", N: f.InSync, Grade: fleet.GradeHive(wire.HiveInSync)},
 		},
 	}
@@ -103,9 +99,7 @@ func describe(f spec.Finding, problem string, byAgent map[string]string, agents 
 	return f
 }
 
-// addNotices adds the fleet's notices to a summary. A notice flags something unusual about a hive
-// that is neither out of sync nor silent: it runs agents that are not declared, it reports crashes,
-// a risk to data or a warning, or it reports without having a declaration (desired state).
+// addNotices adds the fleet's notices to a summary.
 func addNotices(s *spec.Summary, f wire.Fleet) {
 	for _, kind := range []struct {
 		notice string

@@ -12,7 +12,7 @@ import (
 	"muster/wire"
 )
 
-func TestSummary_OneStaleAnswerIsNoBlindness(t *testing.T) {
+func TestSummary_RetriesOneStaleReply(t *testing.T) {
 	for stale, want := range map[int]bool{1: false, 2: true} {
 		asked := 0
 		s, err := summarize(t.Context(), func(_ context.Context, _ string, _, reply any, _ ...string) error {
@@ -21,7 +21,7 @@ func TestSummary_OneStaleAnswerIsNoBlindness(t *testing.T) {
 			return nil
 		})
 		if err != nil || s.Stale != want {
-			t.Errorf("after %d stale answers: %+v, %v", stale, s, err)
+			t.Errorf("after %d stale replies: %+v, %v", stale, s, err)
 		}
 	}
 }

@@ -53,7 +53,7 @@ func TestCompare(t *testing.T) {
 			record, asWanted, 12, 30 * time.Second, false, true, 30000,
 			lines{"a": {Wanted: "up", Reported: "up", InSync: true}, "b": {Wanted: "paused", Reported: "paused", InSync: true}},
 		},
-		"stale after 30 s; what was reported last stays to be seen": {
+		"stale after 30 s, with the last reported states": {
 			record, asWanted, 12, 30*time.Second + time.Millisecond, true, false, 30001,
 			lines{"a": {Wanted: "up", Reported: "up"}, "b": {Wanted: "paused", Reported: "paused"}},
 		},
@@ -61,11 +61,11 @@ func TestCompare(t *testing.T) {
 			record, asWanted, 12, -5 * time.Second, false, true, 0,
 			lines{"a": {Wanted: "up", Reported: "up", InSync: true}, "b": {Wanted: "paused", Reported: "paused", InSync: true}},
 		},
-		"the hive follows an older declaration, though its agents are right": {
+		"the report is for an older revision, although its agents match": {
 			record, asWanted, 11, 0, false, false, 0,
 			lines{"a": {Wanted: "up", Reported: "up", InSync: true}, "b": {Wanted: "paused", Reported: "paused", InSync: true}},
 		},
-		"one agent is not there yet": {
+		"one agent has not reached its state": {
 			record, states{"a": {State: "offline"}, "b": {State: "paused"}}, 12, 0, false, false, 0,
 			lines{"a": {Wanted: "up", Reported: "offline"}, "b": {Wanted: "paused", Reported: "paused", InSync: true}},
 		},
@@ -77,7 +77,7 @@ func TestCompare(t *testing.T) {
 			record, states{"a": {State: "unknown", Error: "exit status 1"}, "b": {State: "paused"}}, 12, 0, false, false, 0,
 			lines{"a": {Wanted: "up", Reported: "unknown", Error: "exit status 1"}, "b": {Wanted: "paused", Reported: "paused", InSync: true}},
 		},
-		"one agent is left out of the report": {
+		"one agent is missing from the report": {
 			record, states{"b": {State: "paused"}}, 12, 0, false, false, 0,
 			lines{"a": {Wanted: "up", Reported: "unknown"}, "b": {Wanted: "paused", Reported: "paused", InSync: true}},
 		},
@@ -85,11 +85,11 @@ func TestCompare(t *testing.T) {
 			record, states{"a": {}, "b": {State: "paused"}}, 12, 0, false, false, 0,
 			lines{"a": {Wanted: "up", Reported: "unknown"}, "b": {Wanted: "paused", Reported: "paused", InSync: true}},
 		},
-		"an agent that nobody declared is the hive's affair": {
+		"an undeclared agent does not affect sync": {
 			record, states{"a": {State: "up"}, "b": {State: "paused"}, "z": {State: "up"}}, 12, 0, false, true, 0,
 			lines{"a": {Wanted: "up", Reported: "up", InSync: true}, "b": {Wanted: "paused", Reported: "paused", InSync: true}},
 		},
-		"what is wanted cannot be read, so nothing is in sync with it": {
+		"an unreadable declared state is never in sync": {
 			`{"agents":{"a":{"state":"banana"},"b":5}}`, states{"a": {State: "banana"}, "b": {}}, 12, 0, false, false, 0,
 			lines{"a": {Wanted: "banana", Reported: "banana"}, "b": {Wanted: "", Reported: "unknown"}},
 		},
@@ -97,11 +97,11 @@ func TestCompare(t *testing.T) {
 			`{"agents":{"a":{"state":"destroyed"}}}`, states{"a": {State: "destroyed"}}, 12, 0, false, true, 0,
 			lines{"a": {Wanted: "destroyed", Reported: "destroyed", InSync: true}},
 		},
-		"what was reported before an agent was created anew was said of the one before": {
+		"a report from before a recreation describes the old agent": {
 			`{"agents":{"a":{"state":"up","replaces":10}}}`, states{"a": {State: "up"}}, 10, 0, false, false, 0,
 			lines{"a": {Wanted: "up", Reported: "unknown"}},
 		},
-		"what was reported since is said of the new one": {
+		"a report from after a recreation describes the new agent": {
 			`{"agents":{"a":{"state":"up","replaces":10}}}`, states{"a": {State: "up"}}, 12, 0, false, true, 0,
 			lines{"a": {Wanted: "up", Reported: "up", InSync: true}},
 		},
@@ -160,7 +160,7 @@ func TestStatus_AgeCountsFromArrival(t *testing.T) {
 	r.reportedLog.Put("h", []byte(`{"wanted_revision":1,"reported_at":"2001-01-01T00:00:00Z","agents":{"a":{"state":"up","error":""}},"later":{}}`))
 	s, err := r.statusOf("h")
 	if err != nil || s.Stale || !s.InSync || *s.AgeMS > 20000 || s.ReportedAt.Year() != 2001 {
-		t.Errorf("just come: %s, %v", encoded(t, s), err)
+		t.Errorf("a new report: %s, %v", encoded(t, s), err)
 	}
 	r.now = func() time.Time { return time.Now().Add(31 * time.Second) }
 	s, err = r.statusOf("h")
@@ -174,7 +174,7 @@ func TestStatus_AgeCountsFromArrival(t *testing.T) {
 	}
 }
 
-// A report may be another program's, with its time in another zone or none.
+// Another program may write a report whose time is in another zone, or absent.
 func TestStatus_TimeOfAReport(t *testing.T) {
 	r := newFixture()
 	r.mustSet(t, "h", "a", wire.Up)
@@ -189,7 +189,7 @@ func TestStatus_TimeOfAReport(t *testing.T) {
 	}
 }
 
-func TestStatus_Refusals(t *testing.T) {
+func TestStatus_Errors(t *testing.T) {
 	r := newFixture()
 	r.reportedLog.Put("h", []byte(`{"agents":{}}`))
 	_, notDeclared := r.statusOf("h")
@@ -211,7 +211,8 @@ func TestStatus_Refusals(t *testing.T) {
 	}
 }
 
-// Ten thousand agents that all fail for a long reason: each one's state is told, and how its error begins.
+// The status of ten thousand agents with long errors keeps each agent's state and the start of its
+// error.
 func TestStatus_ShortensErrorsToFit(t *testing.T) {
 	r := newFixture()
 	const agents = 10000
@@ -237,8 +238,8 @@ func TestStatus_ShortensErrorsToFit(t *testing.T) {
 	}
 }
 
-// Where not even the states fit, none is left out: the refusal says how the hive is.
-func TestStatus_TooLargeSaysHowTheHiveIs(t *testing.T) {
+// If even the states do not fit, the status fails instead of omitting agents.
+func TestStatus_TooLargeSummarizesTheHive(t *testing.T) {
 	status := func() wire.HiveStatus {
 		return wire.HiveStatus{Hive: "h", Revision: 1, Agents: map[string]wire.AgentStatus{
 			"a": {Wanted: wire.Up, Reported: wire.Up, InSync: true}, "b": {Wanted: wire.Up, Reported: wire.StateUnknown, Error: "exit status 1"},

@@ -6,9 +6,8 @@ import (
 	"muster/wire"
 )
 
-// This file handles requests that name agents (workloads) which are not yet in the declaration
-// (desired state) of their hive (host). d is that declaration, and revision is its KV revision, or
-// 0 if it is not stored.
+// This file handles requests that name agents which are not yet in their hive's declaration. d is
+// that declaration, and revision is its KV revision, or 0 if it is not stored.
 
 // maxListedAgents is the maximum number of agent names listed in an error or a diagnostic field.
 const maxListedAgents = 100

@@ -10,8 +10,8 @@ import (
 	"muster/wire"
 )
 
-// A typo in a name makes no new agent, and no new hive, for those who say that there is one.
-func TestExisting_RefusesWhatIsNotDeclared(t *testing.T) {
+// With "existing", a misspelled name creates neither an agent nor a hive.
+func TestExisting_RejectsUndeclaredAgentsAndHives(t *testing.T) {
 	r := newFixture()
 	r.mustSet(t, "h", "web", wire.Up)
 	r.mustSet(t, "h", "old", wire.Destroyed)
@@ -36,11 +36,11 @@ func TestExisting_RefusesWhatIsNotDeclared(t *testing.T) {
 			t.Errorf("%s changed %s to %s", name, before, after)
 		}
 		if _, err := try("hh"); err == nil || err.Code != wire.HiveNotDeclared {
-			t.Errorf("%s on a hive that is not there: %v", name, err)
+			t.Errorf("%s on an undeclared hive: %v", name, err)
 		}
 	}
 	if d, err := call(t, r.set, wire.Set{State: wire.Paused, Existing: true}, "h", "web"); err != nil || !d.Changed || d.Added != nil {
-		t.Errorf("what is there is set: %+v, %v", d, err)
+		t.Errorf("setting a declared agent: %+v, %v", d, err)
 	}
 	if _, err := call(t, r.set, wire.Set{State: wire.Destroyed, Existing: true}, "h", "old"); err != nil {
 		t.Errorf("a destroyed agent counts as declared: %v", err)
@@ -65,8 +65,8 @@ func TestExisting_NamesAHundredAgentsAtMost(t *testing.T) {
 	}
 }
 
-// A request that is sent again is told what its first attempt added, though by now it is there.
-func TestAdded_IsToldToARetryToo(t *testing.T) {
+// A retry's reply lists the agents that the first attempt added, although they exist by then.
+func TestAdded_IsIncludedInTheReplyToARetry(t *testing.T) {
 	r := newFixture()
 	from := store.Origin{RequestID: "r1", Digest: "d", MemoKey: wire.IdempotencyKey("set", []string{"h", "a"}, "r1")}
 	for i := range 2 {
@@ -76,6 +76,6 @@ func TestAdded_IsToldToARetryToo(t *testing.T) {
 		}
 	}
 	if d := r.mustSet(t, "h", "a", wire.Paused); d.Added != nil {
-		t.Errorf("it is not new any more: %+v", d)
+		t.Errorf("an existing agent is listed as added: %+v", d)
 	}
 }

@@ -13,9 +13,9 @@ import (
 	"muster/wire"
 )
 
-// undo handles an undo request for the declaration (desired state) of a hive (managed host), which
-// is one key of a KV bucket. It reverts either the changes of one revision (Revision) or the whole
-// declaration to a revision (ToRevision). The revision named in the request is called the target.
+// undo handles an undo request for a hive's declaration. It reverts either the changes of one
+// revision (Revision) or the whole declaration to a revision (ToRevision). The revision named in
+// the request is called the target.
 //
 // Undo must read every revision after the target. It uses UpdateAlone to block this process's other
 // writers of the hive during those reads. Otherwise a busy hive would get a new revision during
@@ -25,7 +25,7 @@ func (f *function) undo(ctx context.Context, r *spec.Request[wire.Undo]) (any, e
 		return nil, err
 	}
 	u := &undoRequest{function: f, hive: r.IDs[0], body: r.Body}
-	origin := r.Origin           // the requester and idempotency key
+	origin := r.Origin
 	origin.Note = &u.extraFields // saved in the idempotency record, so that a client's retry gets the same reply
 	if r.Body.DryRun {
 		origin.MemoKey = "" // a dry run uses no idempotency record
@@ -45,7 +45,7 @@ func (f *function) undo(ctx context.Context, r *spec.Request[wire.Undo]) (any, e
 		preview.encode() // computes the JSON that the reply needs
 		result.Doc, result.Changed = preview, true
 	}
-	return f.buildReply(u.hive, result, r.Body.Reply), nil // Body.Reply selects the form of the reply
+	return f.buildReply(u.hive, result, r.Body.Reply), nil
 }
 
 func checkUndo(u wire.Undo) error {
@@ -80,14 +80,13 @@ type undoRequest struct {
 	previous, target snapshot       // the target's predecessor, and the target; doc is nil if corrupt
 	readThrough      uint64         // newest revision read so far; 0 before the first read
 	lastReadable     *document      // newest decodable declaration up to readThrough
-	later            agentHistories // changes to agents (workloads) after the target, up to readThrough
+	later            agentHistories // changes to agents after the target, up to readThrough
 }
 
 // apply modifies d, the current declaration, and reports whether it changed. The store calls apply
 // again after each write conflict.
 func (u *undoRequest) apply(ctx context.Context, d *document, at store.Position) (changed bool, err error) {
-	// For a removed hive, if_revision may be either 0 (at.Revision) or the removal's revision
-	// (at.Last).
+	// For a removed hive, if_revision may be either 0 or the removal's revision.
 	if want := u.body.IfRevision; want != nil && *want != at.Revision && *want != at.Last {
 		return false, revisionMismatch(u.hive, at.Revision)
 	}
@@ -97,10 +96,9 @@ func (u *undoRequest) apply(ctx context.Context, d *document, at store.Position)
 	} else if err != nil {
 		return false, err
 	}
-	// An agent that was created in place of a destroyed one has a "replaces" field, which holds an
-	// earlier revision number. A number that is not below the declaration's own revision must have
-	// been copied from another bucket. Past revisions are loaded without such fields, so drop them
-	// from d too, or they would show up as differences.
+	// A "replaces" value that is not below the declaration's own revision must have been copied from
+	// another bucket. Past revisions are loaded without such fields, so drop them from d too, or they
+	// would show up as differences.
 	d.dropForeignReplaces(at.Revision)
 	var changes []change
 	var extra struct {

@@ -8,14 +8,8 @@ import (
 	"muster/wire"
 )
 
-// This file computes the changes that undo makes to a declaration, which is the desired state of
-// the agents (workloads) on one hive (host). The functions are pure; undo.go reads the revisions
-// and writes the result. The "target" is the revision named in the undo request.
-//
-// A document is one decoded revision. An agentDiff holds an agent's value before (from) and after
-// (to) a change; from is nil for an added agent, and to is nil for a removed one. An offline agent
-// is stopped but keeps its data, whereas a destroyed agent loses its data and stays in the
-// declaration.
+// This file computes the changes that undo makes to a declaration. The functions are pure; undo.go reads
+// the revisions and writes the result. The "target" is the revision named in the undo request.
 
 // agentHistory summarizes the changes to one agent after the target revision. The exported fields
 // appear in the details of the Overtaken error that planUndo returns.
@@ -79,8 +73,7 @@ func planUndo(diffs []agentDiff, isRemoval bool, current *document, later agentH
 		switch {
 		case !changedLater:
 			changes = append(changes, change{agent: d.name, state: want.state, restoreTo: &want})
-		// The agent is already reverted. replyJSON is its value as API replies show it, without the
-		// replaces field.
+		// The agent is already reverted. The comparison ignores the replaces field.
 		case present != nil && equalJSON(present.replyJSON, want.replyJSON):
 		case len(conflicts) < maxListedAgents:
 			conflicts[d.name] = history
@@ -119,9 +112,9 @@ func planRewind(target, current *document, later agentHistories) (changes []chan
 		if err != nil {
 			return nil, nil, err
 		}
-		// Removing the hive and declaring it again drops an agent's replaces field, so
-		// want.replaces can be higher than the agent's latest value. The hive would take that rise
-		// as an order to destroy the current agent, so restore the agent without the field.
+		// Removing the hive and declaring it again drops an agent's replaces field, so want.replaces
+		// can be higher than the agent's latest value. The hive would take that rise as an instruction
+		// to destroy the current agent, so restore the agent without the field.
 		if wasRecreated(cmp.Or(d.to, history.lastSeen), &want) {
 			want = decodeAgent(d.name, want.replyJSON) // replyJSON is the value without replaces
 		}

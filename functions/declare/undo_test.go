@@ -76,23 +76,23 @@ func compactString(t testing.TB, v any) string {
 
 func TestUndo(t *testing.T) {
 	for _, c := range []struct{ name, before, undo, want string }{
-		{"newer changes stay", `set a up {"v":1}; set a paused {"v":2}; set b up`, `{"revision":2}`, "true {a:{up,config:{v:1}},b:{up}}"},
+		{"newer changes are kept", `set a up {"v":1}; set a paused {"v":2}; set b up`, `{"revision":2}`, "true {a:{up,config:{v:1}},b:{up}}"},
 		{"changed since", `set a up; set a paused; set a offline`, `{"revision":2}`, "Overtaken {a:{revision:3,by:bob}}"},
 		{"changed since, and back", `set a up; set a paused; set a offline; set a paused`, `{"revision":2}`, "Overtaken {a:{revision:4,by:bob}}"},
 		{"repeated", `set a up; set a paused; undo {"revision":2}`, `{"revision":2}`, "false {a:{up}}"},
-		{"of an undo", `set a up; set a paused; undo {"revision":2}`, `{"revision":3}`, "true {a:{paused}}"},
+		{"an undo", `set a up; set a paused; undo {"revision":2}`, `{"revision":3}`, "true {a:{paused}}"},
 		{"a new agent", `set a up {"v":1}`, `{"revision":1}`, "true {a:{offline,config:{v:1}}}"},
 		{"a create over a destroyed one", `set a destroyed; create a up`, `{"revision":2}`, "true {a:{offline}}"},
 		{"a destroy", `set a up; set a destroyed`, `{"revision":2}`, "AgentDestroyed"},
 		{"destroy and create in one write", `set a up {"v":1}; put {"a":{"state":"up","replaces":1}}`, `{"revision":2}`, "true {a:{offline}}"},
-		{"some agents of one by hand", `set a up; put {"a":{"state":"paused"},"b":{"state":"up"}}; set b paused`, `{"revision":2,"agents":["a"]}`, "true {a:{up},b:{paused}}"},
+		{"some agents of a manual write", `set a up; put {"a":{"state":"paused"},"b":{"state":"up"}}; set b paused`, `{"revision":2,"agents":["a"]}`, "true {a:{up},b:{paused}}"},
 		{"an agent dropped by hand", `set a up; put {}`, `{"revision":2}`, "true {a:{up}}"},
 		{"a removal", `set a up {"v":1}; set b destroyed; remove; set c up`, `{"revision":3}`, "true {a:{offline,config:{v:1}},b:{destroyed},c:{up}}"},
 		{"removed since", `set a up; set a paused; remove`, `{"revision":2}`, "Overtaken {a:{revision:3,by:}}"},
 		{"a dry run", `set a up; set a paused`, `{"revision":2,"dry_run":true}`, "true {a:{up}}"},
 		{"another hive's", `elsewhere; set a up`, `{"revision":1}`, "RevisionNotFound"},
-		{"one to come", `set a up`, `{"revision":2}`, "RevisionNotFound"},
-		{"the oldest that is kept", strings.Repeat("set a up; set a paused; ", 128) + "set a up", `{"revision":2}`, "RevisionNotFound"},
+		{"a future revision", `set a up`, `{"revision":2}`, "RevisionNotFound"},
+		{"the oldest stored revision", strings.Repeat("set a up; set a paused; ", 128) + "set a up", `{"revision":2}`, "RevisionNotFound"},
 		{"an unreadable record", `set a up; set a paused; put [`, `{"revision":2}`, "CorruptRecord"},
 		{"an unreadable agent", `set a up; put {"a":{"state":"odd"}}`, `{"revision":2}`, "CorruptRecord"},
 		{"across an unreadable revision", `set a up; set a paused; put [; put {"a":{"state":"paused"}}`, `{"revision":2}`, "true {a:{up}}"},
@@ -100,10 +100,10 @@ func TestUndo(t *testing.T) {
 			`{"to_revision":3,"if_revision":8}`, "true {a:{up},b:{destroyed},c:{paused},d:{offline}} [b c]"},
 		{"to before a removal", `set a up; set b up; set b destroyed; remove`, `{"to_revision":2,"if_revision":0}`, "true {a:{offline}} [b]"},
 		{"to before a create and a removal", `set a destroyed; create a up {"v":1}; remove`, `{"to_revision":1,"if_revision":0}`, "true {a:{offline,config:{v:1}}}"},
-		{"to a revision, overtaken", `set a up; set a paused`, `{"to_revision":1,"if_revision":1}`, "RevisionMismatch"},
-		{"to a revision, blindly", `set a up`, `{"to_revision":1}`, "InvalidRequest"},
-		{"of nothing", `set a up`, `{}`, "InvalidRequest"},
-		{"of nobody", `set a up`, `{"revision":1,"agents":[]}`, "InvalidRequest"},
+		{"to a revision, with an outdated if_revision", `set a up; set a paused`, `{"to_revision":1,"if_revision":1}`, "RevisionMismatch"},
+		{"to a revision, without if_revision", `set a up`, `{"to_revision":1}`, "InvalidRequest"},
+		{"no revision", `set a up`, `{}`, "InvalidRequest"},
+		{"an empty list of agents", `set a up`, `{"revision":1,"agents":[]}`, "InvalidRequest"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := newFixture()
@@ -122,8 +122,9 @@ func TestUndo(t *testing.T) {
 	}
 }
 
-// Whatever happened before: undo right after a change that neither created nor destroyed nor removed gives the former agents byte for
-// byte; undo touches no agent that somebody changed since; no undo revives a destroyed agent, and none destroys one.
+// After any history, undoing the latest change restores the former agents byte for byte, unless
+// that change was a create, a destroy or a removal. Undo never modifies an agent that was changed
+// later, never revives a destroyed agent, and never destroys one.
 func TestUndo_Properties(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		r, past := newFixture(), []*document{codec.New()} // by revision
@@ -143,24 +144,24 @@ func TestUndo_Properties(t *testing.T) {
 			case "rewind":
 				line = fmt.Sprintf(`undo {"to_revision":%d,"if_revision":%d}`, named, last)
 			}
-			said := r.runCommand(t, line)
+			summary := r.runCommand(t, line)
 			record, revision := r.stored(t, "h")
 			now := mustDecode(t, record)
 			if kind == "undo" && named == last && !slices.ContainsFunc(diffAgents(past[last-1], past[last]), func(d agentDiff) bool {
 				return d.from == nil || d.to == nil || isDestroyed(d.from) != isDestroyed(d.to)
 			}) && encodeString(now) != encodeString(past[last-1]) {
-				rt.Fatalf("%s: %s; before it was %s", line, said, encodeString(past[last-1]))
+				rt.Fatalf("%s: %s; before it was %s", line, summary, encodeString(past[last-1]))
 			}
 			for _, d := range diffAgents(past[last], now) {
 				if !strings.HasPrefix(line, "undo") {
 					break
 				}
-				var was *agent // when it was last there
+				var was *agent // its last declared value
 				for at := last; at >= 0 && was == nil; at-- {
 					was = past[at].agent(d.name)
 				}
 				if d.to == nil || isDestroyed(was) != isDestroyed(d.to) {
-					rt.Fatalf("%s revives, destroys or drops %s: %s", line, d.name, said)
+					rt.Fatalf("%s revives, destroys or drops %s: %s", line, d.name, summary)
 				}
 				for at := named; kind == "undo" && at < last; at++ {
 					if len(filterDiffs(diffAgents(past[at], past[at+1]), d.name)) > 0 {
@@ -175,7 +176,8 @@ func TestUndo_Properties(t *testing.T) {
 	})
 }
 
-// An agent that once replaced a destroyed one, and was declared anew after its hive was removed, is not replaced again by going back.
+// An agent may have replaced a destroyed one, and been declared again after its hive was removed.
+// Rewinding to before the removal must not make the hive replace it again.
 func TestUndo_ReplacesNoAgent(t *testing.T) {
 	r := newFixture()
 	for _, line := range []string{"set a destroyed ", "create a up ", "remove", "set a paused ", `undo {"to_revision":2,"if_revision":4}`} {

@@ -1,5 +1,5 @@
-// Package file is the function that stores the files which agents (workloads) need, such as their
-// programs, and serves them to hives (managed hosts). Start with [New].
+// Package file is the function that stores the files which agents need, such as their programs, and
+// serves them to hives. Start with [New].
 //
 // A file is named by its SHA-256. Its record holds the progress of its upload, and its chunks are
 // further keys of the same bucket. A replica holds only the chunks of the requests in flight, and any

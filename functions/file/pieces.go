@@ -46,7 +46,7 @@ func (f *function) putChunkOrPart(ctx context.Context, r *runtime.Request[wire.R
 	whole := *r
 	whole.IDs, whole.Body = []string{digest, chunk}, nil
 	if index*wire.FileChunk != file.Received || file.Complete {
-		return f.put(ctx, &whole) // replies to a repeat, and refuses a gap
+		return f.put(ctx, &whole) // replies to a repeat, and rejects a gap
 	}
 	size := int(min(file.Size-file.Received, wire.FileChunk))
 	last := (size - 1) / wire.FilePart

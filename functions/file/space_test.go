@@ -38,8 +38,9 @@ func (f fixture) declare(hive, digest string) {
 	f.write(spec.Wanted, hive, `{"agents":{"a":{"state":"up","config":`+configWith(digest)+`}}}`)
 }
 
-// refuses checks that a new file is refused with the given advice, and that this deletes nothing.
-func (f fixture) refuses(size int, advice string) {
+// expectRejected checks that a new file is rejected with the given advice, and that this deletes
+// nothing.
+func (f fixture) expectRejected(size int, advice string) {
 	f.t.Helper()
 	before := f.storedBytes()
 	err := f.beginUpload(digestOf([]byte("new")), size)
@@ -72,17 +73,17 @@ func TestMakeRoom_EvictsOnlyWhatIsNoLongerNeeded(t *testing.T) {
 				f.t.Errorf("file %d was deleted", i)
 			}
 		}
-		f.refuses(2*releaseSize, "no config uses yet")
-		f.refuses(5*releaseSize, "raise --max-file-store to 152MB or more. To see")
+		f.expectRejected(2*releaseSize, "no config uses yet")
+		f.expectRejected(5*releaseSize, "raise --max-file-store to 152MB or more. To see")
 
 		f.uploadRelease(13) // a config is about to use it again
-		f.refuses(releaseSize, "no config uses yet")
+		f.expectRejected(releaseSize, "no config uses yet")
 		f.write(spec.Wanted, "h3", `{"agents":`)
 		f.expect(f.beginUpload(digestOf(nil), releaseSize), wire.CorruptRecord)
 		f.write(spec.Wanted, "h3", `{"agents":{}}`)
 		f.rewind(uploadGrace, awaited)
 		if f.uploadRelease(20); f.stored(awaited) {
-			f.t.Error("a file that no config came to use was kept")
+			f.t.Error("a file that no config ever used was kept")
 		}
 	})
 }
@@ -107,9 +108,9 @@ func TestMakeRoom_KeepsRestoredFilesForADay(t *testing.T) {
 			f.declare("h1", digests[n])
 		}
 		f.expect(f.restartRetention(f.t.Context(), "a restore"), "")
-		f.refuses(releaseSize, "muster file list")
+		f.expectRejected(releaseSize, "muster file list")
 		f.rewind(23*time.Hour, digests[0])
-		f.refuses(releaseSize, "muster file list")
+		f.expectRejected(releaseSize, "muster file list")
 		f.rewind(time.Hour+time.Second, digests[0])
 		f.uploadRelease(6)
 	})
@@ -124,8 +125,8 @@ func TestMakeRoom_AdvisesTheOldestKeptVersion(t *testing.T) {
 		}
 		f.write(spec.Apps, "web", `{"candidate":`+versions[5]+`,"good":`+versions[4]+`,"previous":`+versions[3]+`,"earlier":[`+strings.Join(versions[:3], ",")+`]}`)
 		f.declare("h1", digests[0])
-		f.refuses(releaseSize, "give up the rollback of app web to version 2: muster file remove --force "+digests[1])
-		f.refuses(3*releaseSize, "muster file list")
+		f.expectRejected(releaseSize, "give up the rollback of app web to version 2: muster file remove --force "+digests[1])
+		f.expectRejected(3*releaseSize, "muster file list")
 
 		page, err := f.list(f.t.Context(), &runtime.Request[wire.Page]{})
 		f.expect(err, "")

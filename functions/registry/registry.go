@@ -1,5 +1,4 @@
-// Package registry is the built-in function that supports custom functions, which users write with
-// package fn. Start with [New].
+// Package registry is the built-in function that supports custom functions. Start with [New].
 //
 // A custom function may not create streams or consumers, or read other functions' streams, because
 // each of those permissions reaches other data. The registry does these things for it:

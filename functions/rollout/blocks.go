@@ -13,10 +13,9 @@ import (
 	"muster/wire"
 )
 
-// A rollout applies one change to many hives (managed hosts), a few at a time. It is stored under
-// several keys of one KV bucket, f.Rollouts: a record, and blocks that each hold the progress of up
-// to [machine.BlockSize] hives. The record's field Blocks lists the current version of every block,
-// and changed blocks are written in one atomic batch with the record.
+// A rollout is stored under several keys of one bucket: a record, and blocks that each hold the
+// progress of up to [machine.BlockSize] hives. The record's field Blocks lists the current version
+// of every block, and changed blocks are written in one atomic batch with the record.
 
 // block is a decoded block with the position at which it was read. Blocks are cached and shared,
 // and must not be modified.
@@ -102,7 +101,7 @@ func (f *function) initialBlockWrites(ctx context.Context, name string, r *machi
 	if err != nil {
 		return nil, err
 	}
-	surplus, err := f.deleteBlocks(ctx, name, len(earlier))
+	surplus, err := f.blockDeletions(ctx, name, len(earlier))
 	return append(changedBlockWrites(name, r, earlier, hives), surplus...), err
 }
 
@@ -143,10 +142,10 @@ func deletion(key string, expectedRevision uint64) store.Entry {
 	return e
 }
 
-// deleteBlocks returns the writes that delete a rollout's blocks, starting at block number first.
+// blockDeletions returns the writes that delete a rollout's blocks, starting at block number first.
 // It reads keys until one is absent instead of taking the count from the record, which may be
 // corrupt.
-func (f *function) deleteBlocks(ctx context.Context, name string, first int) (writes []store.Entry, err error) {
+func (f *function) blockDeletions(ctx context.Context, name string, first int) (writes []store.Entry, err error) {
 	for n := first; n < machine.BlocksOf(machine.MaxHives); n++ {
 		key := wire.RolloutBlockKey(name, n)
 		stored, err := store.Read(ctx, f.Rollouts, key)

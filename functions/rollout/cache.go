@@ -15,17 +15,15 @@ import (
 	"muster/wire"
 )
 
-// driverCache is the data that a replica (Muster process) keeps in memory while it runs rollouts,
-// which change many hives (managed hosts) a few at a time. Most of it is a compact copy of two KV
-// buckets: the declaration (desired state; Deps.Wanted) and the last report (observed state;
-// Deps.Reported) of every hive. Each reconcile pass must check all hives of its rollout, because
-// any of them may go out of sync at any time, and sending a status request for each would take
-// seconds. The buckets are not read until the cache is first used.
+// driverCache is the data that a replica keeps in memory while it drives rollouts. Most of it is a
+// compact copy of every hive's declaration and report. Each reconcile pass must check all hives of
+// its rollout, because any of them may go out of sync at any time, and sending a status request for
+// each would take seconds. The buckets are not read until the cache is first used.
 type driverCache struct {
 	declared      *bucketCache[machine.Declared]
 	reported      *bucketCache[machine.Reported]
 	now           func() time.Time
-	blocks        sync.Map // by rollout name: the last read []block, the KV values that store the progress of its hives
+	blocks        sync.Map // by rollout name: the last read []block
 	errorLoggedAt sync.Map // by rollout name: the time.Time when an error was last logged
 	// superseded maps a halted rollout's name to the supersededResult of the last search for later
 	// rollouts that have taken over its hives.
@@ -65,7 +63,7 @@ func (c *driverCache) observe(ctx context.Context, pass *machine.Pass) error {
 	c.used.Store(true)
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	now, agents := c.now(), pass.Plan.Observer() // the agents (workloads) that the rollout changes
+	now, agents := c.now(), pass.Plan.Observer()
 	if err := cmp.Or(c.reported.Sync(ctx), c.declared.Sync(ctx)); err != nil {
 		return err
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestForget_DropsOldBlocksOfAViewInUse(t *testing.T) {
+func TestEvictIdleCache_DropsBlocksOfACacheInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, v := &function{}, newDriverCache(Deps{})
 		f.cache.Store(v)
@@ -15,7 +15,7 @@ func TestForget_DropsOldBlocksOfAViewInUse(t *testing.T) {
 		go f.evictIdleCache(t.Context())
 		<-time.After(90 * time.Second)
 		if _, kept := v.blocks.Load("ended"); kept || f.cache.Load() != v {
-			t.Errorf("blocks kept: %t, view kept: %t; want only the view", kept, f.cache.Load() == v)
+			t.Errorf("blocks kept: %t, cache kept: %t; want only the cache", kept, f.cache.Load() == v)
 		}
 	})
 }

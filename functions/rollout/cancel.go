@@ -11,9 +11,7 @@ import (
 	"muster/wire"
 )
 
-// cancel handles rollout.cancel, which ends a rollout (a gradual change to many hives, or managed
-// hosts) and leaves its hives as they are. A rollout is stored as one record, plus blocks: keys
-// that each hold a part of its list of hives.
+// cancel handles rollout.cancel, which ends a rollout and leaves its hives as they are.
 //
 // A rollout with a corrupt record can be cancelled too. A corrupt record is never overwritten, so
 // the cancellation is stored under a separate marker key, [wire.RolloutCancelledKey]. The marker
@@ -103,10 +101,9 @@ func (f *function) remove(ctx context.Context, r *spec.Request[struct{}]) (any, 
 		case !doc.Ended():
 			return v, stateError(name, doc, "rollout %s is %s; roll it back or cancel it first", name, doc.State)
 		}
-		// deleteBlocks deletes nothing itself. It returns the writes that delete all blocks, which
-		// the store saves atomically with the record's tombstone (Verdict.With). The header from
-		// saveWith purges the record's earlier revisions.
-		blocks, err := f.deleteBlocks(ctx, name, 0)
+		// The store saves the deletions of the blocks atomically with the record's tombstone. The
+		// header from saveWith purges the record's earlier revisions.
+		blocks, err := f.blockDeletions(ctx, name, 0)
 		return store.Decision{Removed: true, MarkerTTL: tombstoneTTL, Header: saveWith(doc, nil).Header, With: blocks}, err
 	})
 	if codeOf(err) == wire.CorruptRecord {
@@ -125,7 +122,7 @@ func (f *function) removeCorrupt(ctx context.Context, name string, cause error) 
 	if !c.isCancelled() {
 		return withCancelHint(name, cause)
 	}
-	blocks, err := f.deleteBlocks(ctx, name, 0)
+	blocks, err := f.blockDeletions(ctx, name, 0)
 	if err != nil {
 		return err
 	}

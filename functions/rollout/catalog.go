@@ -11,16 +11,15 @@ import (
 	"muster/wire"
 )
 
-// catalog is an in-memory list of all rollouts (staged changes to many hives, or managed hosts),
-// with a few fields of each rollout's stored record. Sync rereads only the records that have
-// changed in the KV bucket, so ended rollouts cost no further reads.
+// catalog is an in-memory list of all rollouts, with a few fields of each rollout's stored record. Sync
+// rereads only the records that have changed in the KV bucket, so ended rollouts cost no further reads.
 type catalog struct{ *bucketCache[catalogEntry] }
 
 // catalogEntry describes one rollout.
 type catalogEntry struct {
 	wire.RolloutLine                // the rollout's name, state and counts, as the list op shows them
 	id               string         // distinguishes rollouts that reuse a name
-	agents           []string       // agents (workloads) that the rollout changes
+	agents           []string       // agents that the rollout changes
 	lastPass         machine.Millis // when a reconcile pass last saved the record
 	stopped          bool           // halted after a failure, or ended
 	version          uint64         // increases whenever the stored progress of any of its hives changes
@@ -46,7 +45,7 @@ func decodeCatalogEntry(value []byte) (catalogEntry, error) {
 		RolloutLine: wire.RolloutLine{State: r.State, Done: r.Tally.Done, Hives: r.Hives},
 		id:          r.ID, agents: slices.Collect(maps.Keys(r.Plan.Agents)), lastPass: r.Looked, stopped: !r.Active(),
 	}
-	for _, version := range r.Blocks { // Blocks holds the version of each block of per-hive progress
+	for _, version := range r.Blocks {
 		e.version += version
 	}
 	return e, nil

@@ -12,11 +12,10 @@ import (
 	"muster/wire"
 )
 
-// A rollout gradually changes agents (workloads) on many hives (managed hosts). This file ensures
-// that no two active rollouts (running, paused or rolling back) change the same agent on the same
-// hive. One KV key, [wire.KeyRolloutsActive], lists the rollouts that may be active. To become
-// active, a rollout must claim its hives: it checks the listed rollouts for conflicts, and rewrites
-// the list with a compare-and-set in the same atomic batch as its own record.
+// This file ensures that no two active rollouts change the same agent on the same hive. One KV key,
+// [wire.KeyRolloutsActive], lists the rollouts that may be active. To become active, a rollout must
+// claim its hives: it checks the listed rollouts for conflicts, and rewrites the list with a
+// compare-and-set in the same atomic batch as its own record.
 
 // updateClaiming updates a rollout's record in a compare-and-set loop, for a decide function that
 // may call claim. [store.Store.UpdateAlone] does not combine the update with other requests. decide

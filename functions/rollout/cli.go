@@ -11,12 +11,11 @@ import (
 	"muster/wire"
 )
 
-// This file defines how rollouts, which apply a change to many hives (managed hosts) in steps,
-// appear in the muster command: the help and examples of the rollout subcommands, and the rollouts
-// section of "muster status".
+// This file defines how rollouts appear in the muster command: the help and examples of the rollout
+// subcommands, and the rollouts section of "muster status".
 
 // aliases maps two names in the API to the words that the command line shows and also accepts.
-// "return" is both an op (API operation) and a value of on_failure; "max_off" is a request field.
+// "return" is both an op and a value of on_failure; "max_off" is a request field.
 var aliases = map[string]string{wire.OnFailureReturn: "rollback", "max_off": "max_unhealthy"}
 
 // namedCommand describes the subcommands whose only argument is a rollout's name.
@@ -44,12 +43,11 @@ var startCommand = spec.Command{
 	Aliases: aliases,
 }
 
-// statusSection describes the rollouts section of "muster status". More is the command that shows
-// details, and Look builds the section by calling the ops in Ops.
+// statusSection describes the rollouts section of "muster status".
 var statusSection = &spec.StatusSection{Title: "rollouts", More: "muster rollout list", Ops: []string{"list", "status"}, Look: summarize}
 
 // summarize builds the rollouts section: the number of rollouts in each state, and the progress of
-// the first few that have not ended. call sends a request to an op of the rollout service.
+// the first few that have not ended. call sends a request to an op of the rollout function.
 func summarize(ctx context.Context, call spec.AskOp) (section spec.Summary, err error) {
 	summary, err := fetchSummary(ctx, call)
 	if err != nil {
@@ -74,8 +72,8 @@ func summarize(ctx context.Context, call spec.AskOp) (section spec.Summary, err 
 	return section, nil
 }
 
-// fetchSummary returns the summary from the first page of rollout.list. A server of an older Muster
-// release sends no summary; in that case fetchSummary reads all pages and computes it.
+// fetchSummary returns the summary from the first page of rollout.list. A replica of an older
+// Muster release sends no summary; in that case fetchSummary reads all pages and computes it.
 func fetchSummary(ctx context.Context, call spec.AskOp) (*wire.RolloutSummary, error) {
 	var lines []wire.RolloutLine
 	for page := (wire.Page{Limit: 1}); ; page.Limit = 0 { // limit 0 selects the default page size

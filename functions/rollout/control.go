@@ -11,16 +11,16 @@ import (
 	"muster/wire"
 )
 
-// This file handles the ops (API operations) with which operators inspect and control an existing
-// rollout, a staged change to many hives (managed hosts): status, pause, resume, rollback (the op
-// "return", with the states "returning" and "returned") and cancel. Apart from status, they only
-// update the stored rollout. Its hives are changed by the reconcile passes that follow.
+// This file handles the ops with which operators inspect and control an existing rollout: status,
+// pause, resume, rollback (the op "return", with the states "returning" and "returned") and cancel.
+// Apart from status, they only update the stored rollout. Its hives are changed by the reconcile
+// passes that follow.
 //
 // A rollout is active while it is running, rolling back or paused. It has ended once it is done,
-// rolled back, cancelled or superseded. A halted (failed) rollout is neither.
+// rolled back, cancelled or superseded. A halted rollout is neither.
 
-// stalePassAge is the age of the last reconcile pass (Record.Looked) above which the status warns
-// that no replica (Muster process) is driving the rollout.
+// stalePassAge is the age of the last reconcile pass above which the status warns that no replica
+// is driving the rollout.
 const stalePassAge machine.Millis = 15_000
 
 // status handles rollout.status.
@@ -64,8 +64,8 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 				return v, notFound(name)
 			case !transition(&next):
 				return v, stateError(name, doc, "rollout %s is %s, so there is nothing to %s", name, previous.State, op)
-			// The second condition is a rollback of a rollout that is already rolled back. It may
-			// now be able to revert hives that the first rollback skipped (LeftAlone counts them).
+			// The second condition is a rollback of a rollout that is already rolled back. It may now be
+			// able to revert hives that the first rollback skipped.
 			case next.Active() && !previous.Active(), previous.State == wire.RolloutReturned && previous.Tally.LeftAlone > 0:
 				extra, err = f.reactivate(ctx, name, &previous, &next)
 			case next.Ended() && !previous.Ended():
@@ -98,7 +98,7 @@ func (f *function) transitionHandler(op string, transition func(*machine.Record)
 // changed its agents (superseded it). If a repeated rollback has nothing to do, next ends up equal
 // to previous.
 func (f *function) reactivate(ctx context.Context, name string, previous, next *machine.Record) ([]store.Entry, error) {
-	blocks, err := f.readBlocks(ctx, name, previous, nil) // the rollout's hives are stored in blocks, one key each
+	blocks, err := f.readBlocks(ctx, name, previous, nil)
 	if err != nil {
 		return nil, err
 	}

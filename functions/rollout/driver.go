@@ -11,11 +11,10 @@ import (
 	"muster/wire"
 )
 
-// The driver advances rollouts, which apply one change to many hives (managed hosts), in reconcile
-// passes. Each revision of a rollout's record is an item in a work queue that all replicas (`muster
-// serve` processes) share. A pass observes the rollout's hives, sends the pending changes to the
-// declare service, which owns their desired state, and saves the new state with a compare-and-set.
-// Two replicas may run a pass concurrently; only one of the results is saved.
+// The driver advances rollouts in reconcile passes. Each revision of a rollout's record is an item
+// in a work queue that all replicas share. A pass observes the rollout's hives, sends the pending
+// changes to the declare function, and saves the new state with a compare-and-set. Two replicas may
+// run a pass concurrently; only one of the results is saved.
 
 const (
 	// A rollout that is running or rolling back gets a pass every minPassInterval, or less often if it
@@ -23,8 +22,8 @@ const (
 	minPassInterval     = 100 * time.Millisecond
 	passIntervalPerHive = 8 * time.Microsecond
 
-	// idlePassInterval applies after an error, and while a rollout is paused or halted (failed). In
-	// those two states a pass selects no further hives.
+	// idlePassInterval applies after an error, and while a rollout is paused or halted. In those two
+	// states a pass selects no further hives.
 	idlePassInterval = time.Second
 
 	// staleReadLimit is how long step waits for a read of the record to return the work item's
@@ -64,9 +63,8 @@ func (f *function) step(ctx context.Context, name string, a spec.Attempt) spec.P
 	if r.Moving() { // running or rolling back
 		interval = max(minPassInterval, time.Duration(r.Hives)*passIntervalPerHive)
 	}
-	sinceLastPass := time.Duration(f.now()-r.Looked) * time.Millisecond // Looked is the time of the last pass
-	// The interval does not apply to the first pass (Tally.Seen is false), or when the last pass
-	// selected hives to write (Tally.Due).
+	sinceLastPass := time.Duration(f.now()-r.Looked) * time.Millisecond
+	// The interval does not apply to the first pass, or when the last pass selected hives to write.
 	if sinceLastPass.Abs() < interval && r.Tally.Seen && !(r.Tally.Due && r.Moving()) {
 		return requeueAfter(interval - sinceLastPass)
 	}
@@ -86,7 +84,7 @@ func (f *function) step(ctx context.Context, name string, a spec.Attempt) spec.P
 // reconcile runs one pass over base, the rollout's current record. changed reports whether it saved
 // a new revision.
 func (f *function) reconcile(ctx context.Context, cache *driverCache, name string, base store.Result[*machine.Record]) (changed bool, err error) {
-	l := machine.Pass{Record: *base.Doc} // the working state of this pass
+	pass := machine.Pass{Record: *base.Doc}
 	// The progress of the hives is stored in blocks, under keys of their own.
 	cached, _ := cache.blocks.Load(name)
 	cachedBlocks, _ := cached.([]block)
@@ -95,54 +93,54 @@ func (f *function) reconcile(ctx context.Context, cache *driverCache, name strin
 		err = verifyBlocks(name, base.Doc, blocks)
 	}
 	if codeOf(err) == wire.CorruptRecord {
-		// Stop the clock for the hives' deadlines (Ticking) and show the error in the status. The
-		// blocks also fail verification if another replica has just saved a newer record; the
-		// compare-and-set in save then writes nothing.
-		l.Ticking, l.Tally.WaitingFor = false, "an operator to repair the stored rollout: "+wire.AsError(err).Message
-		if l.NeedsSave(base.Doc) { // the record differs enough to be worth saving
-			return f.save(ctx, name, base, &l.Record, nil)
+		// Stop the clock for the hives' deadlines and show the error in the status. The blocks also
+		// fail verification if another replica has just saved a newer record; the compare-and-set in
+		// save then writes nothing.
+		pass.Ticking, pass.Tally.WaitingFor = false, "an operator to repair the stored rollout: "+wire.AsError(err).Message
+		if pass.NeedsSave(base.Doc) {
+			return f.save(ctx, name, base, &pass.Record, nil)
 		}
 	}
 	if err != nil {
 		return false, err
 	}
 	cache.blocks.Store(name, blocks)
-	l.Hives = hivesOf(blocks)
-	if err := cache.observe(ctx, &l); err != nil {
+	pass.Hives = hivesOf(blocks)
+	if err := cache.observe(ctx, &pass); err != nil {
 		return false, err
 	}
-	var answers []machine.Result
-	if orders := l.Requests(); len(orders) > 0 { // the requests to send in this pass
-		if answers, err = f.executeOrders(ctx, name, &l, orders); err != nil {
+	var results []machine.Result
+	if requests := pass.Requests(); len(requests) > 0 {
+		if results, err = f.executeRequests(ctx, name, &pass, requests); err != nil {
 			f.logPassError(ctx, cache, name, err)
 		}
-		if err := cache.observe(ctx, &l); err != nil {
+		if err := cache.observe(ctx, &pass); err != nil {
 			return false, err
 		}
 	}
-	l.Advance(answers) // updates the state and selects the next hives
+	pass.Advance(results)
 	if base.Doc.State == wire.RolloutHalted {
-		if err := f.endIfSuperseded(ctx, cache, name, &l); err != nil {
+		if err := f.endIfSuperseded(ctx, cache, name, &pass); err != nil {
 			f.logPassError(ctx, cache, name, err)
 		}
 	}
-	writes := changedBlockWrites(name, &l.Record, blocks, l.Hives)
-	if len(writes) == 0 && !l.NeedsSave(base.Doc) {
+	writes := changedBlockWrites(name, &pass.Record, blocks, pass.Hives)
+	if len(writes) == 0 && !pass.NeedsSave(base.Doc) {
 		return false, nil
 	}
-	if !l.Active() { // halted or ended
-		lists, err := f.unhealthyListWrites(ctx, &l.Record, l.Hives)
+	if !pass.Active() { // halted or ended
+		lists, err := f.unhealthyListWrites(ctx, &pass.Record, pass.Hives)
 		if err != nil {
 			return false, err
 		}
 		writes = append(writes, lists...)
 	}
-	return f.save(ctx, name, base, &l.Record, writes)
+	return f.save(ctx, name, base, &pass.Record, writes)
 }
 
 // save writes next, together with the other keys in extra, provided that the stored record is still
 // base. It reports whether it wrote. If it did not, the changes that this pass made to hives are
-// not forgotten: the next pass finds them in the history of each hive's desired state.
+// not forgotten: the next pass finds them in the history of each hive's declaration.
 func (f *function) save(ctx context.Context, name string, base store.Result[*machine.Record], next *machine.Record, extra []store.Entry) (bool, error) {
 	attempted := false
 	result, err := f.records.UpdateAlone(ctx, name, store.Origin{}, func(doc *machine.Record, at store.Position) (store.Decision, error) {

@@ -24,15 +24,14 @@ type prediction struct {
 // keeps all of them in use.
 const maxReplaced = 200
 
-// forecast predicts the effect of a rollout (a gradual change to many hives) before it starts. plan
-// lists the changes to agents (workloads), and forecast evaluates them against the declaration
-// (desired state) of each selected hive (managed host). It writes to no bucket, but updates the
-// elements of hives with the declaration's revision and with the results of
+// forecast predicts the effect of a rollout before it starts. plan lists the changes to agents, and
+// forecast evaluates them against each selected hive's declaration. It writes to no bucket, but
+// updates the elements of hives with the declaration's revision and with the results of
 // [machine.Plan.Forecast]. It returns an error for the mistakes that planChecks detects.
 func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []machine.Hive, dryRun bool) (p prediction, err error) {
 	cache := f.cache.Load()
-	cache.used.Store(true)                           // postpones the eviction of an idle cache
-	if err := cache.reported.Sync(ctx); err != nil { // catch up on the hives' status reports
+	cache.used.Store(true) // postpones the eviction of an idle cache
+	if err := cache.reported.Sync(ctx); err != nil {
 		return p, err
 	}
 	now, checks := f.Now(), planChecks{plan: plan, first: map[string]replacedAddress{}}
@@ -73,9 +72,8 @@ func (f *function) forecast(ctx context.Context, plan *machine.Plan, hives []mac
 // per hive.
 const scanThreshold = 2000
 
-// readDeclarations returns the stored declaration of each hive from the bucket f.Wanted, reduced to
-// the plan's agents to save memory. The value is empty if the declaration is absent or cannot be
-// decoded.
+// readDeclarations returns the stored declaration of each hive, reduced to the plan's agents to
+// save memory. The value is empty if the declaration is absent or cannot be decoded.
 func (f *function) readDeclarations(ctx context.Context, plan *machine.Plan, hives []machine.Hive) ([]store.Revision, error) {
 	all := make([]store.Revision, len(hives))
 	keep := func(i int, stored store.Revision) {
@@ -110,8 +108,7 @@ type planChecks struct {
 	collision error // set if the plan would give different hives the same address
 }
 
-// replacedAddress is the current service.address of an agent on a hive. That config field is the
-// address that the agent has in service discovery.
+// replacedAddress is the current service.address of an agent on a hive.
 type replacedAddress struct{ hive, address string }
 
 // add checks the forecast for one hive.

@@ -13,9 +13,8 @@ import (
 // maxLineSize is the maximum size in bytes of one rollout's entry in a reply to rollout.list.
 const maxLineSize = 160
 
-// list handles the request rollout.list, which returns one page of all rollouts (gradual changes of
-// many hosts) in name order. A "line" is one rollout's entry. The first page also has a summary of
-// all rollouts.
+// list handles the request rollout.list, which returns one page of all rollouts in name order. The
+// first page also has a summary of all rollouts.
 func (f *function) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
 	limit, err := spec.CheckPage(r.Body, 1)
 	if err != nil {
@@ -62,8 +61,7 @@ func (f *function) listAll(ctx context.Context) ([]wire.RolloutLine, error) {
 }
 
 // summaryOf counts rollouts by state, and lists the first few that have not ended. Those that need
-// an operator (halted or corrupt; grade Wrong) come before those in progress (UnderWay). Ended
-// rollouts have the grade Well.
+// an operator (halted or corrupt) come before those in progress.
 func summaryOf(lines []wire.RolloutLine) *wire.RolloutSummary {
 	s := &wire.RolloutSummary{Counts: map[string]int{}}
 	byGrade := map[spec.Grade][]wire.RolloutLine{}

@@ -11,7 +11,7 @@ import (
 	"muster/wire"
 )
 
-func TestSummarize_AsksOnlyAboutUnfinishedRollouts(t *testing.T) {
+func TestSummarize_FetchesOnlyUnfinishedRollouts(t *testing.T) {
 	log := store.NewMemory(wire.BucketRollouts)
 	plan, err := machine.Parse(wire.RolloutStart{All: true, Agents: map[string]*wire.Agent{"web": {State: wire.Up}}})
 	if err != nil {
@@ -31,8 +31,8 @@ func TestSummarize_AsksOnlyAboutUnfinishedRollouts(t *testing.T) {
 			if op == "status" {
 				return nil
 			}
-			answer, err := f.list(ctx, &spec.Request[wire.Page]{Body: body.(wire.Page)})
-			page := answer.(wire.Rollouts)
+			result, err := f.list(ctx, &spec.Request[wire.Page]{Body: body.(wire.Page)})
+			page := result.(wire.Rollouts)
 			if lines += len(page.Rollouts); older {
 				page.Summary = nil
 			}

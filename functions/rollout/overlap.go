@@ -12,11 +12,11 @@ import (
 	"muster/wire"
 )
 
-// This file does the I/O for successive rollouts that change the same agent (workload) on the same
-// hives (managed hosts). Two rules connect such rollouts:
+// This file does the I/O for successive rollouts that change the same agent on the same hives. Two
+// rules connect such rollouts:
 //
 //   - A rollout inherits the hives that earlier rollouts left unhealthy. They count against its
-//     limit on unhealthy hives, so a series of bad rollouts cannot break more and more hives.
+//     failure budget, so a series of bad rollouts cannot break more and more hives.
 //   - A later rollout supersedes an earlier one on the hives that it has reached. The earlier
 //     rollout no longer changes or rolls back those agents there.
 
@@ -50,8 +50,8 @@ func (f *function) inherit(ctx context.Context, plan *machine.Plan, hives []mach
 }
 
 // unhealthyListWrites returns the writes that update the lists of unhealthy hives with the outcome
-// of rollout r. Whenever the caller saves a rollout that has halted (failed) or ended, it includes
-// these writes in the same atomic batch.
+// of rollout r. Whenever the caller saves a rollout that has halted or ended, it includes these
+// writes in the same atomic batch.
 func (f *function) unhealthyListWrites(ctx context.Context, r *machine.Record, hives []machine.Hive) (writes []store.Entry, err error) {
 	for _, agent := range slices.Sorted(maps.Keys(r.Plan.Agents)) {
 		listed, revision, err := f.readUnhealthy(ctx, agent)
@@ -103,7 +103,7 @@ func (f *function) markSuperseded(ctx context.Context, r *machine.Record, hives 
 type supersededResult struct {
 	// The inputs. The result is valid while they are unchanged.
 	id      string   // unique id of the halted rollout
-	blocks  []uint64 // versions of the KV values (blocks) that store the progress of the rollout's hives
+	blocks  []uint64 // versions of the rollout's blocks
 	related []catalogEntry
 
 	// The result.
@@ -111,20 +111,20 @@ type supersededResult struct {
 	by     []string             // names of the superseding rollouts
 }
 
-// endIfSuperseded ends a halted rollout once later rollouts have taken over its hives. l is the
-// working state of a reconcile pass. endIfSuperseded runs in every pass of a halted rollout, but
-// reads the other rollouts' hives only when this rollout or a related one has changed.
-func (f *function) endIfSuperseded(ctx context.Context, cache *driverCache, name string, l *machine.Pass) error {
-	related, err := f.catalog.related(ctx, name, &l.Record)
+// endIfSuperseded ends a halted rollout once later rollouts have taken over its hives. It runs in
+// every pass of a halted rollout, but reads the other rollouts' hives only when this rollout or a
+// related one has changed.
+func (f *function) endIfSuperseded(ctx context.Context, cache *driverCache, name string, pass *machine.Pass) error {
+	related, err := f.catalog.related(ctx, name, &pass.Record)
 	if err != nil || len(related) == 0 {
 		return err
 	}
 	cached, _ := cache.superseded.Load(name)
 	c, _ := cached.(supersededResult)
-	if c.id != l.ID || !slices.Equal(c.blocks, l.Blocks) || !slices.EqualFunc(c.related, related, catalogEntry.sameProgress) {
-		c = supersededResult{id: l.ID, blocks: l.Blocks, related: related, marked: map[int]machine.Hive{}}
-		hives := slices.Clone(l.Hives)
-		if c.by, err = f.markSuperseded(ctx, &l.Record, hives, related); err != nil {
+	if c.id != pass.ID || !slices.Equal(c.blocks, pass.Blocks) || !slices.EqualFunc(c.related, related, catalogEntry.sameProgress) {
+		c = supersededResult{id: pass.ID, blocks: pass.Blocks, related: related, marked: map[int]machine.Hive{}}
+		hives := slices.Clone(pass.Hives)
+		if c.by, err = f.markSuperseded(ctx, &pass.Record, hives, related); err != nil {
 			return err
 		}
 		for i, h := range hives {
@@ -134,6 +134,6 @@ func (f *function) endIfSuperseded(ctx context.Context, cache *driverCache, name
 		}
 		cache.superseded.Store(name, c)
 	}
-	l.Supersede(c.marked, c.by) // ends the rollout if later ones have taken over every hive that still has its change
+	pass.Supersede(c.marked, c.by) // ends the rollout if later ones have taken over every hive that still has its change
 	return nil
 }

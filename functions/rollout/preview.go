@@ -17,9 +17,8 @@ const (
 	maxNamesPerGroup = 5  // further hives of a group are only counted
 )
 
-// preview builds the reply to a dry run of a rollout, a gradual change to the agents (workloads) of
-// many hives (managed hosts). It groups hives that would get the same diff, or would be skipped for
-// the same reason. Each group is one element of Changes.
+// preview builds the reply to a dry run of a rollout. It groups hives that would get the same diff,
+// or would be skipped for the same reason. Each group is one element of Changes.
 type preview struct {
 	wire.RolloutPreview
 	groups    map[string]int // index into Changes, keyed by the group's JSON without its hives and count
@@ -59,9 +58,9 @@ func (p *preview) add(hive string, f machine.Forecast) {
 	}
 }
 
-// lint returns the error or warning that a hive's built-in process runner would report for a
-// config, or "" if there is none. The check runs here rather than in the client, because a rollout
-// may patch each hive's stored config, and the client does not have the patched result.
+// lint returns the error or warning that the runner would report for a config, or "" if there is
+// none. The check runs here rather than in the client, because a rollout may patch each hive's
+// stored config, and the client does not have the patched result.
 func lint(config wire.Config) string {
 	spec, err := agentconfig.Parse(config)
 	if err != nil {

@@ -13,18 +13,15 @@ import (
 	"muster/wire"
 )
 
-// This file executes the orders ([machine.Request]) of one reconcile pass ([machine.Pass]) of a
-// rollout, which changes agents (workloads) on many hives (managed hosts). Each order concerns one
-// hive and becomes requests to the declare function. That NATS service owns the declaration
-// (desired state) of each hive, and the history of its revisions. Each write carries a request ID
-// (idempotency key) that is the same on every attempt, such as ForthID for the rollout's change, so
-// any replica (Muster process) can safely repeat the write.
+// This file executes the requests of one reconcile pass. Each [machine.Request] concerns one hive,
+// and becomes calls to the declare function. Each write carries a request ID that is the same on
+// every attempt, so any replica can safely repeat the write.
 
 const (
-	maxConcurrentOrders = 128
-	orderStartWindow    = 500 * time.Millisecond // an order not started within this time is dropped; the next pass decides again
-	orderTimeout        = 3 * time.Second        // for all orders of a pass together
-	maxWriteAttempts    = 16                     // per order; a write conflicts even if only another agent of the hive was changed
+	maxConcurrentRequests = 128
+	requestStartWindow    = 500 * time.Millisecond // a request not started within this time is dropped; the next pass decides again
+	requestTimeout        = 3 * time.Second        // for all requests of a pass together
+	maxWriteAttempts      = 16                     // per request; a write conflicts even if only another agent of the hive was changed
 )
 
 // declareSubjects lists the subjects of the declare function to which the rollout function sends
@@ -37,23 +34,23 @@ func declareSubjects() []spec.Ask {
 	return asks
 }
 
-// executeOrders concurrently executes orders for the named rollout. It returns the results
-// (answers) of the orders that completed, even if it also returns an error.
-func (f *function) executeOrders(ctx context.Context, name string, pass *machine.Pass, orders []machine.Request) ([]machine.Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+// executeRequests concurrently executes requests for the named rollout. It returns the results of
+// those that completed, even if it also returns an error.
+func (f *function) executeRequests(ctx context.Context, name string, pass *machine.Pass, requests []machine.Request) ([]machine.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	answers, start := make([]machine.Result, len(orders)), time.Now()
-	err := parallel.ForEach(len(orders), maxConcurrentOrders, func(i int) (err error) {
-		if time.Since(start) > orderStartWindow {
+	results, start := make([]machine.Result, len(requests)), time.Now()
+	err := parallel.ForEach(len(requests), maxConcurrentRequests, func(i int) (err error) {
+		if time.Since(start) > requestStartWindow {
 			return nil
 		}
-		o := orders[i]
+		r := requests[i]
 		e := execution{
 			request: f.Ask, declarations: f.Wanted, rolloutName: name, rollout: &pass.Record,
-			hive: pass.Hives[o.Hive], observedRevision: pass.Sights[o.Hive].Revision,
+			hive: pass.Hives[r.Hive], observedRevision: pass.Sights[r.Hive].Revision,
 		}
-		e.Order, e.At = o, e.hive.At
-		switch o.Verb {
+		e.Order, e.At = r, e.hive.At
+		switch r.Verb {
 		case machine.Check:
 			err = e.readHistory(ctx)
 		case machine.Write:
@@ -64,40 +61,37 @@ func (f *function) executeOrders(ctx context.Context, name string, pass *machine
 			err = e.rollBack(ctx)
 		}
 		if err == nil {
-			answers[i] = e.Result
+			results[i] = e.Result
 		}
 		return err
 	})
-	// Verb 0: the order failed or was not started
-	return slices.DeleteFunc(answers, func(a machine.Result) bool { return a.Verb == 0 }), err
+	// Verb 0: the request failed or was not started
+	return slices.DeleteFunc(results, func(r machine.Result) bool { return r.Verb == 0 }), err
 }
 
-// execution is the state of one order while it is executed. Its methods fill in the embedded
-// Answer: At is the revision up to which the hive's history has been read, Forth and Back are the
-// revisions of the rollout's change and rollback, and Left is the reason to skip the hive.
+// execution is the state of one request while it is executed. Its methods fill in the embedded Result.
 type execution struct {
 	machine.Result
 	request          Ask       // sends a request to the declare function
 	declarations     store.Log // the KV bucket of declarations
 	rolloutName      string
 	rollout          *machine.Record
-	hive             machine.Hive // stored progress; hive.Made is the revision that the rollout last wrote
+	hive             machine.Hive // stored progress
 	observedRevision uint64       // revision of the declaration as last observed
 }
 
 // permanentErrors maps the errors of the declare function that a retry cannot fix to the reason for
-// skipping the hive. Forgotten means that the history no longer reaches back far enough, and Full
-// that the declaration would become too large.
+// skipping the hive.
 var permanentErrors = map[wire.Code]machine.Reason{
 	wire.AgentDestroyed: machine.Destroyed, wire.CorruptRecord: machine.Unreadable, wire.HiveNotDeclared: machine.Removed,
 	wire.RevisionNotFound: machine.Forgotten, wire.TooLarge: machine.Full, wire.AgentNotDeclared: machine.Undeclared,
 }
 
-// skipIfPermanent records a permanent error in the Answer and returns nil. It returns any other
+// skipIfPermanent records a permanent error in the Result and returns nil. It returns any other
 // error unchanged.
 func (e *execution) skipIfPermanent(err error) error {
 	if reason, permanent := permanentErrors[codeOf(err)]; permanent {
-		e.Left, e.Refused = reason, true // Refused: the request was rejected permanently
+		e.Left, e.Refused = reason, true
 		return nil
 	}
 	return err
@@ -112,7 +106,7 @@ func codeOf(err error) wire.Code {
 }
 
 // readHistory reads the hive's history, newest first, back to revision e.At, and adds its findings
-// to the Answer. Usually only one revision is new, so the first page is small. If the history has a
+// to the Result. Usually only one revision is new, so the first page is small. If the history has a
 // gap, the hive is skipped as Forgotten.
 func (e *execution) readHistory(ctx context.Context) error {
 	alreadyRead := e.At

@@ -8,17 +8,8 @@ import (
 	"muster/wire"
 )
 
-// This file undoes a rollout's change to the agents (workloads) of one hive (a managed host). It
-// sends requests to declare, the service that owns the hive's declaration (desired state) and its
-// revision history. e.hive.Made is the revision in which the rollout wrote its change, and BackID
-// is the request ID (idempotency key) of the rollback. The methods record their outcome in the
-// [machine.SledReply] that e embeds:
-//
-//	Back     the revision of the rollback; 0 if there is none
-//	At       the revision up to which the hive's history has been read
-//	Partial  some agents were not rolled back
-//	Refused  no agent was rolled back, and the rollback will not be retried
-//	Left     the reason for Refused; Touched means that another writer has changed the agents
+// This file rolls back a rollout's change on one hive, through the declare function. The methods
+// record their outcome in the embedded [machine.Result].
 
 // rollBack rolls back the agents that the rollout changed, except those that it destroyed and those
 // that a later rollout has taken over. (Reversible omits only the destroyed agents; Revertible
@@ -46,7 +37,7 @@ func (e *execution) rollBack(ctx context.Context) error {
 		// release has already used the request ID to roll back some of them.
 		return e.skipIfPermanent(e.rollBackByValue(ctx, agents))
 	default:
-		return e.skipIfPermanent(err) // records a permanent error in the Answer and returns nil for it
+		return e.skipIfPermanent(err)
 	}
 }
 

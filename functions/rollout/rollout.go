@@ -1,16 +1,14 @@
-// Package rollout implements the rollout function, a NATS service that makes one change to the
-// agents (workloads) of many hives (managed hosts), a few hives at a time. If changed hives do not
-// stay healthy, the rollout halts or rolls back.
+// Package rollout is the function that makes one change to the agents of many hives, a few hives at
+// a time. If changed hives do not stay healthy, the rollout halts or rolls back.
 //
 // Start with [New] for the ops that operators call, then read driver.go. All decisions are made by
 // the deterministic state machine in package machine; this package does the I/O.
 //
 // The whole state of a rollout is in a key-value bucket: one record, plus blocks, which are further
 // keys that hold the progress of its hives. Each revision of the record is a work item that any
-// replica (server process) may take. The replica runs one reconcile pass. It observes the hives'
-// declarations (desired state) and reports (observed state). It asks the declare function, which
-// owns the declarations, to write the changes that an earlier pass selected. It then saves the
-// outcome and the next selection.
+// replica may take. The replica runs one reconcile pass. It observes the hives' declarations and
+// reports. It asks the declare function to write the changes that an earlier pass selected. It then
+// saves the outcome and the next selection.
 //
 // Invariants:
 //
@@ -19,7 +17,7 @@
 //   - Another writer's change to the same agents is never overwritten.
 //   - At most one active (running, paused or rolling back) rollout covers a given agent on a given
 //     hive. A later rollout inherits the hives that an earlier one left unhealthy, and counts them
-//     against its own limit on unhealthy hives (the failure budget).
+//     against its own failure budget.
 //
 // A running rollout cannot hang, because every wait for a hive has a deadline, and the work of a
 // replica that dies passes to the other replicas.
@@ -86,11 +84,8 @@ func New(deps Deps) spec.Function {
 			Name: op, IDs: ids, Changes: true, Description: description, Command: namedCommand, Codes: transitionCodes,
 		}, f.transitionHandler(op, transition))
 	}
-	// Added marks a function or op that NATS users created by the earliest releases lack permission
-	// for. Changes marks an op that mutates state.
 	return spec.Function{
 		Name: wire.Rollout, Version: Version, Description: "makes one change on many hives, a few at a time", Added: true,
-		// Views means cached reads, and Index an in-memory index that is updated on demand.
 		Buckets: []spec.Use{
 			{Bucket: spec.Rollouts, Writes: true, Views: true, Index: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true},
 			{Bucket: spec.Secrets, Added: true},
@@ -99,13 +94,13 @@ func New(deps Deps) spec.Function {
 			{Bucket: wire.BucketRollouts, Key: wire.RolloutBlockKeys, Writes: true},
 			{Bucket: wire.BucketRollouts, Key: wire.KeyRolloutsActive, Writes: true},
 		},
-		Asks:  declareSubjects(), // the requests that this function sends to the declare function
+		Asks:  declareSubjects(),
 		Tasks: []func(context.Context){f.evictIdleCache},
 		// Handover is the consumer's ack wait: the time after which a work item passes to another
 		// replica.
 		Workers:      []spec.Worker{{Bucket: spec.Rollouts, Durable: wire.DurableRollout, Step: f.step, Handover: redeliverAfter}},
 		Gauges:       []spec.Gauge{f.stateGauge()},
-		Glance:       statusSection, // its section of `muster status`
+		Glance:       statusSection,
 		AfterRestore: f.stopAfterRestore,
 		Ops: []spec.Op{
 			spec.NewOp[wire.RolloutStart, wire.RolloutStarted](spec.Op{

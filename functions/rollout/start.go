@@ -13,10 +13,9 @@ import (
 	"muster/wire"
 )
 
-// start handles the request rollout.start. A rollout gradually changes agents (workloads) on many
-// hives (managed hosts). start validates the request, selects the hives to change, and stores the
-// new rollout. It changes no hive: the stored record becomes an item in a work queue, from which
-// any replica (control plane process) drives the rollout.
+// start handles the request rollout.start. It validates the request, selects the hives to change,
+// and stores the new rollout. It changes no hive: the stored record becomes an item in a work
+// queue, from which any replica drives the rollout.
 //
 // An identical request is a no-op if the rollout of that name has not ended, or if it is done and
 // its hives have not changed since. In all other cases, the new rollout replaces an existing one of
@@ -46,8 +45,8 @@ func (f *function) start(ctx context.Context, r *spec.Request[wire.RolloutStart]
 			return v, nil
 		case nameInUse:
 			return v, stateError(name, doc, "rollout %s is %s with a different change; use another name, or roll it back first", name, doc.State)
-		// Overwriting the record of a rollout that was cancelled, or whose hives later rollouts
-		// have taken over (superseded), would make it impossible to roll back.
+		// Overwriting the record of a rollout that was cancelled or superseded would make it impossible
+		// to roll back.
 		case doc.State == wire.RolloutCancelled || doc.State == wire.RolloutSuperseded:
 			return v, stateError(name, doc, "rollout %s is %s; use another name, or roll it back or remove it first", name, doc.State)
 		case selectErr != nil:
@@ -101,9 +100,9 @@ func digestOf(plan machine.Plan, s wire.RolloutStart) (string, error) {
 
 func sortedSet(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
-// prepare pins the secrets of a new rollout, so that all hives get the same versions, and selects its
-// hives. For a dry run, and for a plan that changes configs or sets no state, it also checks the plan
-// against each hive's desired state.
+// prepare pins the secrets of a new rollout, so that all hives get the same versions, and selects
+// its hives. For a dry run, and for a plan that changes configs or sets no state, it also checks
+// the plan against each hive's declaration.
 func (f *function) prepare(ctx context.Context, plan *machine.Plan, s wire.RolloutStart) (hives []machine.Hive, p prediction, err error) {
 	needsForecast := s.DryRun || plan.NeedsForecast()
 	for _, a := range plan.Agents {
@@ -141,8 +140,8 @@ func exclude(hives []machine.Hive, names []string) ([]machine.Hive, error) {
 }
 
 // hivesUnchanged reports whether the finished rollout r covered exactly the selected hives, skipped
-// none (Left), and has seen the latest revision (At) of each one's desired state. An identical
-// rollout would then change nothing, and would overwrite the record that is needed to roll r back.
+// none, and has seen the latest revision of each one's declaration. An identical rollout would then
+// change nothing, and would overwrite the record that is needed to roll r back.
 func (f *function) hivesUnchanged(ctx context.Context, name string, r *machine.Record, selected []machine.Hive) (bool, error) {
 	previous, err := f.readHives(ctx, name, r)
 	return err == nil && slices.EqualFunc(previous, selected, func(a, b machine.Hive) bool {
@@ -151,9 +150,8 @@ func (f *function) hivesUnchanged(ctx context.Context, name string, r *machine.R
 }
 
 // selectHives returns the named hives or, if named is nil, the hives that have all the labels. It
-// lists them through the declare function, the service that owns the hives' declarations (desired
-// state). named must be sorted. The result is sorted by name, and has each declaration's current
-// revision in At.
+// lists them through the declare function. named must be sorted. The result is sorted by name, and
+// has each declaration's current revision in At.
 func (f *function) selectHives(ctx context.Context, named []string, labels map[string]string) ([]machine.Hive, error) {
 	var hives []machine.Hive
 	for query := (wire.HiveQuery{Select: labels}); ; {

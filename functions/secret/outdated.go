@@ -12,7 +12,7 @@ import (
 	"muster/wire"
 )
 
-// This file tells who still uses an older version of a secret.
+// This file finds the apps and agents that still use an older version of a secret.
 
 const (
 	maxUsersListed = 10

@@ -1,5 +1,5 @@
-// Package secret is the function that stores the secrets which agents (workloads) need, and serves them
-// to hives (managed hosts). Start with [New].
+// Package secret is the function that stores the secrets which agents need, and serves them to
+// hives. Start with [New].
 //
 // A secret's record lists its versions, and each value is a further key of the same bucket. A config
 // names one version, so setting a secret changes no agent.

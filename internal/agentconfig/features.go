@@ -7,9 +7,8 @@ import (
 	"muster/wire"
 )
 
-// A feature is a config option that only newer Muster releases support. Each hive (managed host)
-// lists its features in its status report, so that a config can be checked against the hive before
-// the config is applied to an agent (workload).
+// A feature is a config option that only newer Muster releases support. Each hive lists its features in
+// its report, so that a config can be checked against the hive before the config is applied to an agent.
 
 // Features returns all features of this release, as a hive lists them in [wire.Report.Features].
 func Features() []string {
@@ -39,8 +38,7 @@ func (s *Spec) require(feature string) {
 //
 // running is the config with which the agent is currently running successfully on that hive, or "".
 // The features of running also count as supported. This matters for an older hive that delegates
-// agents to a user-supplied command (--on-change): it lists no features, but passes any config to
-// that command.
+// agents to a hook: it lists no features, but passes any config to that hook.
 func Missing(config, running wire.Config, supported []string) []string {
 	next, _ := Parse(config) // errors are ignored here, because the hive reports an invalid config
 	current, _ := Parse(running)

@@ -1,6 +1,4 @@
-// Package agentconfig interprets agent configs. An agent is a workload on a hive (a managed host),
-// and its config is a JSON object. The runner, which is the process supervisor that `muster hive
-// --run` enables, reads the config to start and monitor the agent.
+// Package agentconfig interprets agent configs.
 //
 // Start with [Parse], which reads the runner's fields. [Missing] checks those fields against the
 // features that a hive supports, and [Equal] and [Patch] treat a config as a plain JSON value.

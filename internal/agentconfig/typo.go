@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// This file detects probable misspellings of the top-level fields of a workload's JSON config. The
-// valid names are in runnerFields; the runner is Muster's process supervisor.
+// This file detects probable misspellings of a config's top-level fields. The valid names are in
+// runnerFields.
 
 // synonyms maps field names that other tools use to the equivalent runner field.
 var synonyms = map[string]string{

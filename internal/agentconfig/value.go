@@ -10,9 +10,8 @@ import (
 	"muster/wire"
 )
 
-// This file compares and patches workload configs as plain JSON objects, without interpreting their
-// fields. The empty string stands for an absent config, and is equivalent to [wire.NoConfig], which
-// is {}.
+// This file compares and patches configs as plain JSON objects, without interpreting their fields.
+// The empty string stands for an absent config, and is equivalent to [wire.NoConfig], which is {}.
 
 var errNotObject = errors.New("config is not a valid JSON object")
 

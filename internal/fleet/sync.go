@@ -22,7 +22,7 @@ const (
 	WrongConfig              // the reported config is not the declared one
 	HiveProblem              // the report has a hive-wide problem, such as two hive processes with one name
 	Behind                   // the report is for another revision of the declaration
-	InSync                   // in sync
+	InSync
 )
 
 // Hive holds the fields of a declaration and a report that apply to all of a hive's agents.

@@ -1,5 +1,5 @@
-// Package pacing validates the settings that control how fast a rollout changes hives (managed hosts).
-// Rollouts and apps both have them. Start with [Parse].
+// Package pacing validates the settings that control how fast a rollout changes hives. Rollouts and
+// apps both have them. Start with [Parse].
 package pacing
 
 import (

@@ -1,6 +1,5 @@
-// Package board serves the board, a read-only web dashboard that shows the fleet's status summary,
-// a [glance.Summary], and has a page for each hive, app, rollout, rack and service. Start with
-// [ListenWithPages].
+// Package board serves the board, which shows the fleet's status summary, a [glance.Summary], and
+// has a page for each hive, app, rollout, rack and service. Start with [ListenWithPages].
 //
 // Pages are rendered on the server and work without JavaScript. With JavaScript a page receives
 // server-sent events: new content when it has changed, and otherwise only new timestamps. All

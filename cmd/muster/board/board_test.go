@@ -22,14 +22,14 @@ func summaryWithText(text string) glance.Summary {
 	}}}
 }
 
-func TestTell(t *testing.T) {
+func TestOverviewEvents_EscapeTextAndSendContentOnlyAfterAChange(t *testing.T) {
 	const text = "<script>\r\n\nevent: ages\n"
 	var changed, same strings.Builder
 	if err := writeOverviewEvents(&changed, frame{}, summaryWithText("other"), summaryWithText(text)); err != nil {
 		t.Fatal(err)
 	}
 	if got := changed.String(); strings.Count(got, "\n") != 6 || strings.Contains(got, "<script") || !strings.Contains(got, "&lt;script&gt;") {
-		t.Errorf("two events, in which text stays text:\n%s", got)
+		t.Errorf("want two events, with the text escaped:\n%s", got)
 	}
 	if err := writeOverviewEvents(&same, frame{}, summaryWithText(text), summaryWithText(text)); err != nil || !strings.HasPrefix(same.String(), "event: ages") || same.Len() > 150 {
 		t.Errorf("when only time has passed: %s, %v", &same, err)
@@ -50,7 +50,7 @@ func TestContent_ShowsOffAsOutOfSync(t *testing.T) {
 	}
 }
 
-func TestViewers_ShareLooksUpToALimit(t *testing.T) {
+func TestViewers_SharePollsUpToALimit(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		var polls atomic.Int64
 		client := http.Client{Transport: &http.Transport{

@@ -7,7 +7,7 @@ import (
 	"muster/wire"
 )
 
-func TestPages_AColourDescribesWhatItIsOn(t *testing.T) {
+func TestPages_EachElementHasItsOwnGrade(t *testing.T) {
 	withBoard(t, "x", func(_ *testing.T, f *fixture) {
 		rolledBack := wire.AppLine{App: "web", State: wire.AppFailed, Version: 2, Good: 1, Hives: 3, Healthy: 3}
 		f.reply("app.list", wire.Apps{Apps: []wire.AppLine{rolledBack}})

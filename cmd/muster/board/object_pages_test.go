@@ -35,7 +35,7 @@ func TestPages_ShowAndLinkTheirObjects(t *testing.T) {
 	})
 }
 
-func TestPages_TextStaysText(t *testing.T) {
+func TestPages_EscapeUserText(t *testing.T) {
 	const text = "\"><img src=x>\r\n\nevent: ages\u202e"
 	withBoard(t, text, func(_ *testing.T, f *fixture) {
 		for _, path := range objectPaths {
@@ -132,7 +132,7 @@ func TestPages_OutageIsNeverAnEmptyList(t *testing.T) {
 			f.expect("/apps", http.StatusOK, since, "Not known.", "!There are no")
 			time.Sleep(15 * time.Second)
 		}
-		// Nobody has seen whether the failure lasted, so a much later one is a new outage.
+		// No load has shown that the failure lasted, so a much later one is a new outage.
 		time.Sleep(time.Hour)
 		f.expect("/apps", http.StatusOK, "Status unknown since "+glance.Clock(time.Now()))
 

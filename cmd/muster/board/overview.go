@@ -53,8 +53,8 @@ func (o overview) rows(s glance.Section, rows []glance.Row) findingRows {
 // Links reports whether the finding with the given name has a page to link to.
 func (f findingRows) Links(name string) bool { return f.hasPages && wire.ValidName(name) }
 
-// serveOverview serves the whole page, from a summary that is at most a quarter of the poll interval
-// (glance.PollInterval) old.
+// serveOverview serves the whole page, from a summary that is at most a quarter of
+// glance.PollInterval old.
 func (b *Board) serveOverview(w http.ResponseWriter, _ *http.Request) {
 	summary := b.summary(glance.PollInterval / 4)
 	f := b.newFrame("./", "")

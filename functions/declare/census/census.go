@@ -1,7 +1,6 @@
-// Package census is the fleet index: the summary of all hives (managed hosts) that each replica
-// (control plane process) holds in memory. For each hive it keeps just enough of the declaration
-// (desired state), the latest report (observed state) and the labels to list the hive and to decide
-// whether it is in sync, that is, whether the two states match.
+// Package census is the fleet index: the summary of all hives that each replica holds in memory.
+// For each hive it keeps just enough of the declaration, the latest report and the labels to list
+// the hive and to decide whether it is in sync.
 //
 // Start with [Census]. The caller feeds it key-value revisions through Declare, Report and Label,
 // and queries it through List and Fleet. The package reads neither buckets nor clocks.

@@ -8,7 +8,7 @@ import (
 
 // A report is not decoded if its content hash equals that of the previous report. Two reports with
 // the same hash must therefore decode to the same value.
-func FuzzGist(f *testing.F) {
+func FuzzContentHash(f *testing.F) {
 	const first, later = "2026-01-02T03:04:05Z", "2026-01-02T03:04:15.5Z"
 	report := func(at, fault string) []byte {
 		return fmt.Appendf(nil, `{"reported_at":"%s","agents":{"a":{"error":"%s","observed_at":"%[1]s","since":"%[3]s"}}}`, at, fault, first)
@@ -37,7 +37,7 @@ func FuzzParseRank(f *testing.F) {
 	f.Fuzz(func(t *testing.T, after string) {
 		if r, err := ParseRank(after); err == nil && after != "" {
 			if again, err := ParseRank(r.String()); err != nil || again != r {
-				t.Errorf("%q is %v, and then %v: %v", after, r, again, err)
+				t.Errorf("%q parses as %v, but after a round trip as %v: %v", after, r, again, err)
 			}
 		}
 	})

@@ -6,9 +6,7 @@ import (
 	"muster/wire"
 )
 
-// Agent holds the fields of a declared agent (a workload on a hive) that the fleet index, the
-// in-memory summary of all hives, needs to decide whether the agent is in sync: whether the hive
-// reports it in the desired state and with the desired config.
+// Agent holds the fields of a declared agent that the fleet index needs to decide whether it is in sync.
 type Agent struct {
 	Name   string
 	State  wire.State // desired state; "" if the stored state cannot be decoded
@@ -19,8 +17,8 @@ type Agent struct {
 	Needs    string // hive features that the config requires, separated by spaces
 }
 
-// Declaration is the desired state of one hive (a managed host), in the compact form that the fleet
-// index keeps in memory. The zero value stands for a stored declaration that cannot be decoded.
+// Declaration is a hive's declaration in the compact form that the fleet index keeps in memory. The
+// zero value stands for a stored declaration that cannot be decoded.
 type Declaration struct {
 	agents   packed.Declaration // all agents, encoded in one string
 	count    int32              // number of agents

@@ -14,11 +14,9 @@ import (
 	"muster/wire"
 )
 
-// This file builds the reply to the declare.fleet request from the Census, the in-memory index of
-// all hives (managed hosts). The reply has counts over the hives, and one page of the hives that
-// need attention. Those are, in order: hives whose reported state differs from their declared state
-// (out of sync, or "off" on the wire), hives that are silent (no recent report), and hives with a
-// notice (a finding that does not make a hive out of sync, such as a warning).
+// This file builds the reply to declare.fleet: counts over the hives, and one page of the hives
+// that need attention. Those are, in order, the hives that are out of sync, those that are silent,
+// and those with a notice.
 
 // Rank is the sort key of a hive that needs attention, and serves as the page cursor. The zero
 // value sorts before all hives.

@@ -12,11 +12,9 @@ import (
 	"muster/wire"
 )
 
-// A notice is a finding about a hive (a managed host) that is neither out of sync nor silent
-// (without a recent report), but that an operator should still see: the hive runs agents
-// (workloads) that are not in its declaration (desired state), an agent keeps crashing, may have lost
-// data or has a warning, or the hive
-// reports without having a declaration (h.revision is 0).
+// A notice is a finding about a hive that is neither out of sync nor silent, but that an operator
+// should still see: the hive runs undeclared agents, an agent keeps crashing, may have lost data or
+// has a warning, or the hive reports without having a declaration.
 
 // notice returns the kind of notice for a hive that is in sync or has no declaration, or "" if
 // there is none. An undeclared hive is not expected to report, so it has a notice only while its
@@ -44,9 +42,8 @@ func (h *hive) notice(now int64) string {
 var noticeOrder = []string{wire.NoticeRunningUndeclared, wire.NoticeCrashing, wire.NoticeDataAtRisk, wire.NoticeWarning, wire.NoticeUndeclared}
 
 // noticeRank returns the sort key and page cursor of a notice in the list of hives that need
-// attention. A Rank is a status, the time since which the hive has had it, and the hive's name.
-// Notices sort after all silent hives, by urgency and then by hive name. The key has the form of a
-// silent hive's rank with a timestamp in the far future, so that a server replica of an older
+// attention. Notices sort after all silent hives, by urgency and then by hive name. The key has the
+// form of a silent hive's rank with a timestamp in the far future, so that a replica of an older
 // release, which has no notices, still accepts the cursor.
 func noticeRank(kind, hive string) Rank {
 	return Rank{wire.HiveSilent, firstNotice + int64(slices.Index(noticeOrder, kind)), hive}

@@ -14,13 +14,11 @@ import (
 	"muster/wire"
 )
 
-// report is the form in which the Census, the in-memory index of the fleet, caches the latest
-// report of a hive (a managed host). A report gives the observed state of the hive's agents
-// (workloads). An agent is out of sync if that state differs from the desired one.
+// report is the form in which the fleet index caches a hive's latest report.
 type report struct {
 	storedAt        int64                          // when the report was stored in NATS, in Unix ns
 	hash            uint64                         // see contentHash
-	appliedRevision uint64                         // revision of the declaration (desired state) that the hive was applying
+	appliedRevision uint64                         // revision of the declaration that the hive was applying
 	agents          packed.Report                  // all reported agents, encoded in one string
 	attention       map[string]diagnosis.Attention // by agent; nil for nearly all hives
 	problem         string                         // hive-wide error; "" for none
@@ -67,8 +65,7 @@ func decodeReport(value []byte) *report {
 		a := decoded.Agents[name]
 		agent := packed.Reported{Name: name, Warning: truncate(a.Warning)}
 		agent.State, agent.ConfigHash, agent.Error = a.State, a.ConfigHash, truncate(a.Error)
-		// Since is when the agent last changed state. Ignore it if the report has no observed state
-		// for the agent (Observed is nil).
+		// Since is meaningless if the report has no observed state for the agent.
 		if a.Observed != nil && a.Since != nil && a.Since.Unix() > 0 {
 			agent.Since = a.Since.UnixNano()
 		}

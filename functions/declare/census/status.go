@@ -10,18 +10,14 @@ import (
 	"muster/wire"
 )
 
-// syncStatus is the result of comparing a hive's declaration (the desired state of its agents, or
-// workloads) with its latest report (their observed state). A hive is a managed host. It is in
-// sync, out of sync ([wire.HiveOff]), or silent, which means that it has no recent report.
+// syncStatus is the result of comparing a hive's declaration with its latest report.
 type syncStatus struct {
 	status        string // wire.HiveInSync, HiveOff or HiveSilent
 	since         int64  // when the hive entered that status, in Unix ns; 0 if it is in sync
 	corruptBucket string // bucket in which a record of the hive cannot be decoded; "" for none
 }
 
-// syncInput returns the hive-wide input for package fleet as of now, in Unix ns. Revision is the
-// declaration's current revision, and Follows is the one that the hive was applying when it
-// reported.
+// syncInput returns the hive-wide input for package fleet as of now, in Unix ns.
 func (h *hive) syncInput(now int64) fleet.Hive {
 	r := h.report
 	if r == nil {
@@ -32,7 +28,7 @@ func (h *hive) syncInput(now int64) fleet.Hive {
 
 // evaluate returns the status of a declared hive as of now, in Unix ns. corruptLabels means that
 // the caller is selecting hives by label and this hive's labels cannot be decoded. A hive with a
-// corrupt record counts as out of sync. BucketWanted is the bucket of declarations.
+// corrupt record counts as out of sync.
 func (h *hive) evaluate(now int64, corruptLabels bool) syncStatus {
 	r, cause := h.report, h.syncInput(now).Check()
 	switch {
@@ -97,7 +93,7 @@ func (h *hive) agentPairs(yield func(want packed.Declared, got packed.Reported) 
 // outOfSyncAgents yields the agents that are out of sync for a reason other than a hive-wide
 // problem. It adjusts each reported entry for display. State becomes unknown if the report omits
 // the agent or describes a destroyed agent of the same name. Error gains advice to upgrade the hive
-// if its release lacks a feature that the config requires (want.Needs).
+// if its release lacks a feature that the config requires.
 func (h *hive) outOfSyncAgents(yield func(want packed.Declared, got packed.Reported) bool) {
 	in := h.syncInput(h.report.storedAt) // as of the report's arrival, so that its age is ignored
 	for want, got := range h.agentPairs {
@@ -111,9 +107,8 @@ func (h *hive) outOfSyncAgents(yield func(want packed.Declared, got packed.Repor
 	}
 }
 
-// fleetLine returns the hive's entry in [wire.Fleet.Worst], the fleet summary's list of hives that
-// are not in sync. An error that the hive reported takes precedence over a description derived from
-// the comparison.
+// fleetLine returns the hive's entry in [wire.Fleet.Worst]. An error that the hive reported takes
+// precedence over a description derived from the comparison.
 func (h *hive) fleetLine(v syncStatus) wire.FleetLine {
 	l := wire.FleetLine{Hive: h.name, Why: v.status, Since: time.Unix(0, v.since).UTC(), Agents: []string{}}
 	switch {

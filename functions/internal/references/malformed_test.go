@@ -14,8 +14,8 @@ func holdersOf(declarations, reports store.Log) Holders {
 
 func TestMalformedDeclarations_GrantAndReleaseNothing(t *testing.T) {
 	key := SecretKey("db", "a")
-	for record, verdict := range malformed.Declarations(usingDB("a")) {
-		declarations, isUp := store.NewMemory(wire.BucketWanted), verdict == malformed.Up
+	for record, want := range malformed.Declarations(usingDB("a")) {
+		declarations, isUp := store.NewMemory(wire.BucketWanted), want == malformed.Up
 		declarations.Put("h", []byte(record))
 		if used, err := holdersOf(declarations, nil).Scan(t.Context()); (err == nil) != isUp || isUp && used.Holder(key) == "" {
 			t.Errorf("%s: %v, %v", record, used, err)

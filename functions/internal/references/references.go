@@ -1,5 +1,5 @@
-// Package references tracks which files and secrets the stored configs of agents (workloads) refer to.
-// [Pin] fixes the versions of secrets in a new config, [CheckDeclared] authorizes a hive's request, and
+// Package references tracks which files and secrets the stored configs of agents refer to. [Pin]
+// fixes the versions of secrets in a new config, [CheckDeclared] authorizes a hive's request, and
 // [Holders.Scan] finds what is still in use.
 package references
 

@@ -18,7 +18,7 @@ const (
 	briefOutage Millis = 5_000
 )
 
-// rank orders the hives that have yet to be written.
+// rank requests the hives that have yet to be written.
 type rank int
 
 const (
@@ -59,22 +59,22 @@ func (r *Record) isReverting() bool {
 
 // classify groups the hives. If every hive that is not skipped is idle, none is treated as idle,
 // because no hive could then prove the change.
-func (l *Pass) classify() *hiveGroups {
-	g, anyRunning := &hiveGroups{free: l.Plan.MaxOff}, false
-	for i := 0; i < len(l.Hives) && !anyRunning; i++ {
-		anyRunning = l.Hives[i].Left == "" && !l.Sights[i].Idle
+func (p *Pass) classify() *hiveGroups {
+	g, anyRunning := &hiveGroups{free: p.Plan.MaxOff}, false
+	for i := 0; i < len(p.Hives) && !anyRunning; i++ {
+		anyRunning = p.Hives[i].Left == "" && !p.Sights[i].Idle
 	}
-	for i := range l.Hives {
-		h, idle := &l.Hives[i], anyRunning && l.Sights[i].Idle
-		waiting, arrived, inFlight := h.queued(), h.Phase == Changed || h.Phase == AlreadyChanged, l.writeUnconfirmed(i)
-		if l.isReverting() {
+	for i := range p.Hives {
+		h, idle := &p.Hives[i], anyRunning && p.Sights[i].Idle
+		waiting, arrived, inFlight := h.queued(), h.Phase == Changed || h.Phase == AlreadyChanged, p.writeUnconfirmed(i)
+		if p.isReverting() {
 			waiting, arrived, inFlight = h.Phase == Changed, h.Phase == RolledBack || h.Phase == Waiting, inFlight || h.Phase == Selected
 		}
 		ahead := waiting || h.writePending() && !inFlight
-		if h.usesBudget() && !(ahead && l.needsSlot(i)) {
+		if h.usesBudget() && !(ahead && p.needsSlot(i)) {
 			g.free--
 		}
-		if l.staysUp(i) {
+		if p.staysUp(i) {
 			g.up++
 		}
 		if h.Left == "" && h.Phase != Waiting && h.Phase != AlreadyChanged && !idle {
@@ -92,7 +92,7 @@ func (l *Pass) classify() *hiveGroups {
 		}
 		switch {
 		case ahead:
-			r := l.rankOf(i, idle && !l.isReverting())
+			r := p.rankOf(i, idle && !p.isReverting())
 			if g.ahead[r] = append(g.ahead[r], i); waiting {
 				g.waiting++
 			} else {
@@ -100,7 +100,7 @@ func (l *Pass) classify() *hiveGroups {
 			}
 		case inFlight:
 			g.writing = append(g.writing, i)
-		case h.Failed && !l.isReverting() && (h.Left == "" || h.Inherited), h.Lapsed && h.usesBudget():
+		case h.Failed && !p.isReverting() && (h.Left == "" || h.Inherited), h.Lapsed && h.usesBudget():
 			g.failed = append(g.failed, i)
 		case h.usesBudget():
 			g.awaited = append(g.awaited, i)
@@ -109,7 +109,7 @@ func (l *Pass) classify() *hiveGroups {
 	// A slot stays with its hive, and otherwise goes to the instance that has been down longest. In a
 	// rollout, a hive that is selected keeps its place in the step.
 	claim := func(i int) Millis {
-		switch h, down := &l.Hives[i], min(l.Sights[i].downFor, restartWindow); {
+		switch h, down := &p.Hives[i], min(p.Sights[i].downFor, restartWindow); {
 		case h.Phase == Selected:
 			return forever
 		case h.Slot:
@@ -119,11 +119,11 @@ func (l *Pass) classify() *hiveGroups {
 		}
 	}
 	slices.SortStableFunc(g.ahead[rankHolding], func(a, b int) int { return cmp.Compare(claim(b), claim(a)) })
-	if g.up == 0 && !l.isReverting() {
-		l.rotateDeadHives(g)
+	if g.up == 0 && !p.isReverting() {
+		p.rotateDeadHives(g)
 	}
 	// An app brings its silent hives up to date when they return, within the budget.
-	if len(g.ahead[rankSilent]) > 0 && g.proven && l.Doubt == 0 && l.Plan.hasCatchUp() {
+	if len(g.ahead[rankSilent]) > 0 && g.proven && p.Doubt == 0 && p.Plan.hasCatchUp() {
 		g.waiting, g.ahead[rankSilent] = g.waiting-len(g.ahead[rankSilent]), nil
 	}
 	return g
@@ -131,28 +131,28 @@ func (l *Pass) classify() *hiveGroups {
 
 // rotateDeadHives puts the hives that need no slot first, beginning with the one that was written longest
 // ago. Otherwise one host with a fault of its own would be the canary of every attempt to end an outage.
-func (l *Pass) rotateDeadHives(g *hiveGroups) {
+func (p *Pass) rotateDeadHives(g *hiveGroups) {
 	var dead []int
 	for _, r := range []rank{rankHolding, rankUnhealthy} {
 		g.ahead[r] = slices.DeleteFunc(g.ahead[r], func(i int) bool {
-			isDead := l.Hives[i].queued() && l.Sights[i].Condition == OutOfSync && !l.needsSlot(i)
+			isDead := p.Hives[i].queued() && p.Sights[i].Condition == OutOfSync && !p.needsSlot(i)
 			if isDead {
 				dead = append(dead, i)
 			}
 			return isDead
 		})
 	}
-	slices.SortStableFunc(dead, func(a, b int) int { return cmp.Compare(l.Sights[a].Revision, l.Sights[b].Revision) })
+	slices.SortStableFunc(dead, func(a, b int) int { return cmp.Compare(p.Sights[a].Revision, p.Sights[b].Revision) })
 	g.ahead[rankHolding] = append(dead, g.ahead[rankHolding]...)
 }
 
-func (l *Pass) rankOf(i int, idle bool) rank {
-	switch h := &l.Hives[i]; {
+func (p *Pass) rankOf(i int, idle bool) rank {
+	switch h := &p.Hives[i]; {
 	case h.usesBudget():
 		return rankHolding
 	case h.writePending():
 		return rankSelected
-	case l.Sights[i].Condition == Silent && !l.declarationBehind(i):
+	case p.Sights[i].Condition == Silent && !p.declarationBehind(i):
 		return rankSilent
 	case h.Unwell:
 		return rankUnhealthy
@@ -164,31 +164,31 @@ func (l *Pass) rankOf(i int, idle bool) rank {
 
 // needsSlot reports whether a write to hive i needs a free slot: the hive is healthy, or its instance
 // serves.
-func (l *Pass) needsSlot(i int) bool {
-	s := &l.Sights[i]
-	return s.Condition != Silent && (!l.Hives[i].Unwell || s.downFor < restartWindow)
+func (p *Pass) needsSlot(i int) bool {
+	obs := &p.Sights[i]
+	return obs.Condition != Silent && (!p.Hives[i].Unwell || obs.downFor < restartWindow)
 }
 
 // staysUp reports whether the instance on hive i is up, and has no write of the rollout still to apply.
 // A hive that was rolled back must also have proven that the old version works.
-func (l *Pass) staysUp(i int) bool {
-	h, s := &l.Hives[i], &l.Sights[i]
-	return s.Condition != Silent && s.downFor == 0 && !l.writeUnconfirmed(i) && (s.applied || h.Phase == Waiting) && !(h.Phase == RolledBack && h.Unwell)
+func (p *Pass) staysUp(i int) bool {
+	h, obs := &p.Hives[i], &p.Sights[i]
+	return obs.Condition != Silent && obs.downFor == 0 && !p.writeUnconfirmed(i) && (obs.applied || h.Phase == Waiting) && !(h.Phase == RolledBack && h.Unwell)
 }
 
 // admit reports whether hive i may be written now. If so, it charges the write to g.
-func (l *Pass) admit(g *hiveGroups, i int) bool {
-	s, needsSlot, othersUp := &l.Sights[i], l.needsSlot(i), g.up
-	hasOldConfig := s.otherConfig && !l.Hives[i].Diverged // the change never took effect
-	if l.staysUp(i) {
+func (p *Pass) admit(g *hiveGroups, i int) bool {
+	obs, needsSlot, othersUp := &p.Sights[i], p.needsSlot(i), g.up
+	hasOldConfig := obs.otherConfig && !p.Hives[i].Diverged // the change never took effect
+	if p.staysUp(i) {
 		othersUp--
 	}
 	switch {
 	case needsSlot && g.free <= 0:
 		return false
 	// An automatic rollback tests the old version on one hive at a time, and never on the last instance.
-	case l.Automatic && (othersUp == 0 || !g.proven && len(g.unproven)+len(g.writing) > 0) && s.Condition != Silent && s.downFor < briefOutage && !hasOldConfig:
-		if g.spared = append(g.spared, i); needsSlot && l.Hives[i].Slot {
+	case p.Automatic && (othersUp == 0 || !g.proven && len(g.unproven)+len(g.writing) > 0) && obs.Condition != Silent && obs.downFor < briefOutage && !hasOldConfig:
+		if g.spared = append(g.spared, i); needsSlot && p.Hives[i].Slot {
 			g.free-- // it keeps that slot
 		}
 		return false
@@ -201,21 +201,21 @@ func (l *Pass) admit(g *hiveGroups, i int) bool {
 
 // selectHives selects those of the next limit waiting hives that may be written now. Idle and silent
 // hives cannot test a change, so they wait until it is proven and all other hives are written.
-func (l *Pass) selectHives(g *hiveGroups, limit int) {
+func (p *Pass) selectHives(g *hiveGroups, limit int) {
 	othersAhead := len(g.writing) > 0
 	for r, hives := range g.ahead {
-		if rank(r) >= rankIdle && (!g.proven || othersAhead) || rank(r) == rankSilent && l.Doubt > 0 {
+		if rank(r) >= rankIdle && (!g.proven || othersAhead) || rank(r) == rankSilent && p.Doubt > 0 {
 			return
 		}
 		for _, i := range hives {
-			h := &l.Hives[i]
+			h := &p.Hives[i]
 			if othersAhead = true; !h.writePending() {
-				if limit--; limit < 0 || l.declarationBehind(i) && h.Left == "" {
+				if limit--; limit < 0 || p.declarationBehind(i) && h.Left == "" {
 					continue
 				}
 			}
-			if l.admit(g, i) {
-				l.selectHive(i, g.proven)
+			if p.admit(g, i) {
+				p.selectHive(i, g.proven)
 				g.writing = append(g.writing, i)
 			}
 		}
@@ -224,14 +224,14 @@ func (l *Pass) selectHives(g *hiveGroups, limit int) {
 
 // selectHive makes the write to hive i due. A hive that takes a slot keeps it until it is healthy.
 // One that was unhealthy with its declared config keeps it only until it serves again, provided that the change is proven.
-func (l *Pass) selectHive(i int, proven bool) {
-	h, s := &l.Hives[i], &l.Sights[i]
-	h.Slot = h.Slot || l.needsSlot(i)
-	h.Counts = h.Counts || h.Inherited || h.Slot && (!proven || !h.Unwell || s.otherConfig)
+func (p *Pass) selectHive(i int, proven bool) {
+	h, obs := &p.Hives[i], &p.Sights[i]
+	h.Slot = h.Slot || p.needsSlot(i)
+	h.Counts = h.Counts || h.Inherited || h.Slot && (!proven || !h.Unwell || obs.otherConfig)
 	h.Carried, h.Inherited = h.Carried || h.Inherited, false
 	switch h.Phase {
 	case Waiting:
-		h.Phase, h.Diverged = Selected, s.otherConfig
+		h.Phase, h.Diverged = Selected, obs.otherConfig
 	case Changed:
 		h.Phase = SelectedForRollback
 	case Selected, SelectedForRollback, AlreadyChanged, RolledBack, Stuck: // it is selected already, or never will be

@@ -13,10 +13,8 @@ import (
 	"muster/wire"
 )
 
-// This file converts the two stored records of a hive (a managed host) to the compact form in which
-// a Muster server process caches them while it runs rollouts (gradual changes to many hives). The
-// declaration is the desired state of the hive's agents (workloads), and the report is their
-// observed state.
+// This file converts a hive's declaration and report to the compact form in which a replica caches
+// them while it drives rollouts.
 
 // Stored is the latest value of a key in a key-value bucket, with its metadata.
 type Stored[T any] struct {

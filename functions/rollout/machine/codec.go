@@ -14,9 +14,7 @@ import (
 	"muster/wire"
 )
 
-// Codec encodes and decodes rollout records for package store. A rollout gives agents (workloads)
-// on many hives (hosts) a new state, a new config or a patch to their config. Any replica (server
-// process) may drive it, that is, carry it forward.
+// Codec encodes and decodes rollout records for package store.
 var Codec = store.Codec[*Record]{
 	New:    func() *Record { return &Record{} },
 	Clone:  func(r *Record) *Record { return new(*r) },
@@ -39,8 +37,8 @@ func Encode(v any) []byte {
 // reject unknown rollout states and agents without a state, and drop unknown fields when they
 // rewrite a record. Therefore:
 //
-//   - A cancelled or superseded rollout is stored as "returned" (rolled back), a state in which
-//     older replicas never rewrite a record. Actual holds the real state.
+//   - A cancelled or superseded rollout is stored as "returned", a state in which older replicas
+//     never rewrite a record. Actual holds the real state.
 //   - A patch is stored as a config, and an agent without a state (whose state the rollout leaves
 //     unchanged) is stored as "up". The affected agents are listed in a [fence], which is appended
 //     to the Digest field (the hash of the start request) because older replicas preserve that
@@ -59,10 +57,9 @@ type fence struct {
 	KeepState []string `json:"keep_state,omitempty"` // agents whose stored state "up" really means no change
 }
 
-// BlockID returns the ID that is stored in the rollout's blocks, the separate keys that hold its
-// per-hive progress. For a fenced rollout it differs from the record's ID. An older replica then
-// treats the blocks as corrupt: it changes neither the blocks nor any hive, and puts the rollout
-// back on the work queue for another replica.
+// BlockID returns the ID that is stored in the rollout's blocks. For a fenced rollout it differs
+// from the record's ID. An older replica then treats the blocks as corrupt: it changes neither the
+// blocks nor any hive, and puts the rollout back on the work queue for another replica.
 func (r *Record) BlockID() string {
 	if r.Fenced {
 		return r.ID + "/3" // format version 3

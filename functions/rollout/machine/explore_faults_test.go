@@ -4,5 +4,5 @@ package machine
 
 import "testing"
 
-func TestExplore_TwoHivesThatDoAsTheyLike(t *testing.T) { explore(t, "??", 0) }
-func TestExplore_ThreeHivesWithTwoFaults(t *testing.T)  { explore(t, "+?+", 2) }
+func TestExplore_TwoHivesInAnyCondition(t *testing.T)  { explore(t, "??", 0) }
+func TestExplore_ThreeHivesWithTwoFaults(t *testing.T) { explore(t, "+?+", 2) }

@@ -14,9 +14,8 @@ import (
 	"muster/wire"
 )
 
-// Forecast is the predicted effect of a rollout's plan, which changes the states and configs of
-// agents (workloads), on one hive (a managed host). It is computed before the rollout starts, for
-// dry runs and to detect mistakes in the plan.
+// Forecast is the predicted effect of a rollout's plan on one hive. It is computed before the
+// rollout starts, for dry runs and to detect mistakes in the plan.
 type Forecast struct {
 	Changes map[string]wire.AgentChange // the agents that would change
 	Skip    Reason                      // why the hive would be skipped; "" if it would not be
@@ -25,8 +24,8 @@ type Forecast struct {
 
 // NeedsForecast reports whether the plan must be forecast even without a dry run. That is the case
 // if, for any agent, the plan has a patch or no state (so the result depends on the hive's
-// declaration, its current desired state), sets a service address that includes a host, or sets a
-// config that needs a feature that older hives lack.
+// declaration), sets a service address that includes a host, or sets a config that needs a feature
+// that older hives lack.
 func (p *Plan) NeedsForecast() bool {
 	for _, a := range p.Agents {
 		// With no supported features given, Missing returns every feature that the config needs.
@@ -37,8 +36,8 @@ func (p *Plan) NeedsForecast() bool {
 	return false
 }
 
-// Forecast predicts the plan's effect on a hive from its encoded declaration and its last status
-// report r. It also fills in the hive's stored progress h:
+// Forecast predicts the plan's effect on a hive from its encoded declaration and its last report r.
+// It also fills in the hive's stored progress h:
 //
 //   - h.Want, the hash of the configs that the plan's patches should produce;
 //   - h.Needs, the features that the hive must support for the new configs;
@@ -55,8 +54,8 @@ func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now ti
 	agents := agentsOf(d)
 	// The observer compares a declaration with a report, for the plan's agents only. before is the
 	// result for the current declaration, whose revision is h.At.
-	lens, f := p.Observer(), Forecast{Changes: map[string]wire.AgentChange{}}
-	before := lens.Compare(&Stored[Declared]{Value: packDeclared(agents, d), Revision: h.At}, r, now)
+	observer, f := p.Observer(), Forecast{Changes: map[string]wire.AgentChange{}}
+	before := observer.Compare(&Stored[Declared]{Value: packDeclared(agents, d), Revision: h.At}, r, now)
 	var needs []string
 	for name, want := range p.Agents {
 		from, declared := agents[name]
@@ -78,13 +77,13 @@ func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now ti
 		needs = append(needs, neededFeatures(from, to, before.Condition == InSync)...)
 	}
 	h.Needs = strings.Join(slices.Compact(slices.Sorted(slices.Values(needs))), ",")
-	if lens.hasPatch() {
-		h.Want = lens.fingerprint(packDeclared(agents, d))
+	if observer.hasPatch() {
+		h.Want = observer.fingerprint(packDeclared(agents, d))
 	}
 	skipped := *h
 	switch {
 	case h.Left != "":
-	case before.Barred != "": // the declaration cannot accept the change
+	case before.Barred != "":
 		skipped.Left = before.Barred
 	case !before.supports(h.Needs):
 		skipped.Left = Unsupported
@@ -93,8 +92,8 @@ func (p *Plan) Forecast(h *Hive, declaration []byte, r *Stored[Reported], now ti
 	return f
 }
 
-// applyChange returns agent a as the declare service, which owns declarations, would store it after
-// the change. If the change cannot be applied, it also returns the reason to skip the hive.
+// applyChange returns agent a as the declare function would store it after the change. If the
+// change cannot be applied, it also returns the reason to skip the hive.
 func applyChange(a, change wire.Agent) (wire.Agent, Reason) {
 	a.State = cmp.Or(change.State, a.State)
 	var err error
@@ -128,11 +127,10 @@ func neededFeatures(from, to wire.Agent, inSync bool) []string {
 	return agentconfig.Missing(to.Config, running, nil)
 }
 
-// Readdresses reports whether the plan sets the agent's service.address (its address in service
-// discovery) to one that includes a host. If so, old is the agent's address before the rollout, on
-// the hive that f describes. ok is also false if that hive is skipped or the agent has no address
-// there yet. The caller uses this to reject a plan that would give the same address to hives whose
-// addresses differ now.
+// Readdresses reports whether the plan sets the agent's service.address to one that includes a
+// host. If so, old is the agent's address before the rollout, on the hive that f describes. ok is
+// also false if that hive is skipped or the agent has no address there yet. The caller uses this to
+// reject a plan that would give the same address to hives whose addresses differ now.
 func (p *Plan) Readdresses(agent string, f Forecast) (old string, ok bool) {
 	want := p.Agents[agent]
 	address := fixedAddress(want.Config) + fixedAddress(want.Patch)

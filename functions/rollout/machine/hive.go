@@ -9,21 +9,15 @@ import (
 	"muster/wire"
 )
 
-// This file defines the progress that a rollout stores for each hive (a managed host). A rollout
-// changes the agents (workloads) that its plan names, a few hives at a time; a hive's "turn" is the
-// moment when it is selected. The rollout changes a hive by writing a new revision of its
-// declaration (desired state) through the declare service. A hive is in sync if it reports the
-// declared state, and healthy once it has stayed in sync for long enough.
-//
-// Two limits apply: the failure budget is the number of hives that may be unhealthy at once, and
-// the progress deadline is the total time for which one hive may be unhealthy.
+// This file defines the progress that a rollout stores for each hive. A hive's "turn" is the moment
+// when the rollout selects it.
 
 // Phase is the progress of one hive in a rollout. Waiting is the empty string, so that the many
 // waiting hives of a large rollout take no space for it when stored.
 type Phase string
 
-// Values of Phase. The normal sequence is Waiting, Placed, Changed; a rollback continues with
-// Recalled and then Back or Stuck.
+// Values of Phase. The normal sequence is Waiting, Selected, Changed; a rollback continues with
+// SelectedForRollback and then RolledBack or Stuck.
 const (
 	Waiting             Phase = ""         // waiting for its turn
 	AlreadyChanged      Phase = "already"  // had the change already, so there is nothing to write or roll back

@@ -13,8 +13,8 @@ func (w *world) assert(invariant string, ok bool) {
 	}
 }
 
-// checkOrder checks the invariants that must hold before an order is sent to the declare function.
-func (w *world) checkOrder(o Request) {
+// checkRequest checks the invariants that must hold before a request is sent to the declare function.
+func (w *world) checkRequest(o Request) {
 	stored := w.hives[o.Hive]
 	w.assert("a hive is changed only while the rollout runs, and after its selection is saved",
 		o.Verb != Write || w.State == wire.RolloutRunning && stored.Phase == Selected)
@@ -47,22 +47,22 @@ func (w *world) checkChange(i int) {
 }
 
 // checkProgress checks that a pass leaves no hive waiting for no reason.
-func (w *world) checkProgress(l *Pass) {
+func (w *world) checkProgress(p *Pass) {
 	written := 0
-	for _, h := range l.Hives {
+	for _, h := range p.Hives {
 		if h.Left == "" && h.Phase != Waiting {
 			written++
 		}
 	}
-	reverting := l.State == wire.RolloutReturning || l.RollbackFailure != "" && w.Moving()
-	stepHasRoom := l.State == wire.RolloutRunning && written < l.Plan.stepTarget(l.Step, len(l.Hives))
-	anyBusy := slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.writePending() || h.usesBudget() })
-	for i, h := range l.Hives {
+	reverting := p.State == wire.RolloutReturning || p.RollbackFailure != "" && w.Moving()
+	stepHasRoom := p.State == wire.RolloutRunning && written < p.Plan.stepTarget(p.Step, len(p.Hives))
+	anyBusy := slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.writePending() || h.usesBudget() })
+	for i, h := range p.Hives {
 		actual := w.hosts[i]
 		dead := actual.condition == OutOfSync && actual.downFor >= restartWindow
 		w.assert("a dead instance is rolled back at once", !reverting || h.Phase != Changed || !dead)
 		w.assert("a dead instance is changed as soon as its step has begun",
-			!stepHasRoom || !h.queued() || !dead || l.Plan.stepTarget(l.Step, len(l.Hives)) < len(l.Hives))
+			!stepHasRoom || !h.queued() || !dead || p.Plan.stepTarget(p.Step, len(p.Hives)) < len(p.Hives))
 		w.assert("a rollout with room in its step waits only for hives that it has changed", !stepHasRoom || !h.queued() || actual.condition == Silent || anyBusy)
 	}
 }
@@ -80,12 +80,12 @@ func (w *world) checkRolledBack() {
 }
 
 // checkPass checks the invariants that must hold before the result of a reconcile pass is saved.
-func (w *world) checkPass(l *Pass) {
-	if w.checkProgress(l); l.State == wire.RolloutReturned {
+func (w *world) checkPass(p *Pass) {
+	if w.checkProgress(p); p.State == wire.RolloutReturned {
 		w.checkRolledBack()
 	}
 	changed, proven, failed := 0, false, 0
-	for i, h := range l.Hives {
+	for i, h := range p.Hives {
 		if h.Left == "" && h.Phase != Waiting {
 			changed++
 		}
@@ -94,33 +94,33 @@ func (w *world) checkPass(l *Pass) {
 		}
 		proven = proven || w.hosts[i].hasChange() && w.hosts[i].healthy
 	}
-	inheritedWaits := slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.Inherited && h.queued() })
+	inheritedWaits := slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.Inherited && h.queued() })
 	passedOver := false // a healthy hive with an earlier name still waits
-	for i, h := range l.Hives {
+	for i, h := range p.Hives {
 		before, actual := w.hives[i], w.hosts[i]
-		placed := h.Phase == Selected && before.Phase == Waiting
+		selected := h.Phase == Selected && before.Phase == Waiting
 		settled := h.Left != "" || !actual.budgeted || actual.healthy || h.Failed
-		w.assert("healthy hives get slots first, in order of name", !placed || !passedOver || before.Inherited || !h.Slot)
-		w.assert("inherited hives get slots before all others", !placed || before.Inherited || !inheritedWaits || !h.Slot)
+		w.assert("healthy hives get slots first, in order of name", !selected || !passedOver || before.Inherited || !h.Slot)
+		w.assert("inherited hives get slots before all others", !selected || before.Inherited || !inheritedWaits || !h.Slot)
 		// A hive that does not report how long it has been in sync can hide a restart after a change by hand.
 		hidden := w.noSince && actual.manualRev != 0
 		w.assert("a hive is inherited until it is healthy",
-			!before.Inherited || h.Inherited || placed || !actual.inherited || hidden || l.State != wire.RolloutRunning)
+			!before.Inherited || h.Inherited || selected || !actual.inherited || hidden || p.State != wire.RolloutRunning)
 		w.assert("a hive is counted as done only while it is healthy", !h.healthyWithChange() || actual.healthy || actual.manualRev != 0)
-		w.assert("a silent hive gets the change only when another hive is healthy with it", !placed || actual.condition != Silent || proven || before.Inherited)
+		w.assert("a silent hive gets the change only when another hive is healthy with it", !selected || actual.condition != Silent || proven || before.Inherited)
 		w.assert("a hive is skipped only if another writer has changed it", h.Left == "" || actual.manualRev != 0)
-		w.assert("no hive fails before its deadline is used up", before.Failed || !h.Failed || l.Driven >= l.Plan.Deadline && (actual.changeRev != 0 || before.Inherited))
+		w.assert("no hive fails before its deadline is used up", before.Failed || !h.Failed || p.Driven >= p.Plan.Deadline && (actual.changeRev != 0 || before.Inherited))
 		w.assert("a step ends only when every changed hive is healthy, has failed or is exempt from the budget",
-			settled || l.Step == w.Step && l.State != wire.RolloutDone)
-		w.assert("when the rollout is done, every hive has the change or is skipped", l.State != wire.RolloutDone || actual.hasChange() || h.Left != "")
+			settled || p.Step == w.Step && p.State != wire.RolloutDone)
+		w.assert("when the rollout is done, every hive has the change or is skipped", p.State != wire.RolloutDone || actual.hasChange() || h.Left != "")
 		passedOver = passedOver || h.Phase == Waiting && h.Left == "" && !h.Unwell
 	}
-	t := l.Tally
-	w.assert("no more hives are changed than the step allows", changed <= l.Plan.stepTarget(l.Step, len(l.Hives)) || w.isReverting())
+	t := p.Tally
+	w.assert("no more hives are changed than the step allows", changed <= p.Plan.stepTarget(p.Step, len(p.Hives)) || w.isReverting())
 	w.assert("a step ends only when some hive is healthy with the change",
-		proven || l.Step == w.Step && l.State != wire.RolloutDone)
-	w.assert("the rollout does not continue once failed hives fill the budget", failed < l.Plan.MaxOff || l.State != wire.RolloutRunning && l.State != wire.RolloutDone)
-	w.assert("deadlines run only while the rollout is running or rolling back", w.Moving() || l.Driven == w.Driven)
-	w.assert("no hive is counted twice", t.Done+t.Off+t.Failed+t.Silent+t.LeftAlone <= len(l.Hives))
-	w.assert("the status shows what the rollout waits for, and why it has halted", l.Moving() == (t.WaitingFor != "") && (l.State != wire.RolloutHalted || l.fullMessage() != ""))
+		proven || p.Step == w.Step && p.State != wire.RolloutDone)
+	w.assert("the rollout does not continue once failed hives fill the budget", failed < p.Plan.MaxOff || p.State != wire.RolloutRunning && p.State != wire.RolloutDone)
+	w.assert("deadlines run only while the rollout is running or rolling back", w.Moving() || p.Driven == w.Driven)
+	w.assert("no hive is counted twice", t.Done+t.Off+t.Failed+t.Silent+t.LeftAlone <= len(p.Hives))
+	w.assert("the status shows what the rollout waits for, and why it has halted", p.Moving() == (t.WaitingFor != "") && (p.State != wire.RolloutHalted || p.fullMessage() != ""))
 }

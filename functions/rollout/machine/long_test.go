@@ -4,6 +4,6 @@ package machine
 
 import "testing"
 
-func TestExplore_TwoHivesWithMoreMishaps(t *testing.T)    { explore(t, "??", 2); explore(t, "?!", 2) }
-func TestExplore_ThreeHivesThatDoAsTheyLike(t *testing.T) { explore(t, "???", 0) }
-func TestExplore_TwoInheritedHives(t *testing.T)          { explore(t, "!+!", 0) }
+func TestExplore_TwoHivesWithMoreDisruptions(t *testing.T) { explore(t, "??", 2); explore(t, "?!", 2) }
+func TestExplore_ThreeHivesInAnyCondition(t *testing.T)    { explore(t, "???", 0) }
+func TestExplore_TwoInheritedHives(t *testing.T)           { explore(t, "!+!", 0) }

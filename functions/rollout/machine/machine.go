@@ -1,10 +1,9 @@
-// Package machine is the state machine of a rollout, which applies one change to many hives in
-// steps. The package is deterministic and does no I/O. The driver in package rollout supplies the
-// time and the observations, and performs the effects.
+// Package machine is the state machine of a rollout. The package is deterministic and does no I/O.
+// The driver in package rollout supplies the time and the observations, and performs the effects.
 //
 // Start with [Pass], which is one reconcile pass. In each pass the driver
 //
-//  1. loads the stored [Record] and [Hive] entries, and observes each hive as a [Observation];
+//  1. loads the stored [Record] and [Hive] entries, and observes each hive as an [Observation];
 //  2. sends the requests that [Pass.Requests] returns to the declare function;
 //  3. passes the results to [Pass.Advance], and saves the new state.
 //
@@ -23,27 +22,6 @@
 //
 // A silent hive is the exception to the first property, because it can neither show that it serves
 // nor give a slot back. It is changed last and without a slot, or left to its app's catch-up.
-//
-// Some exported names differ from the terms that operators use:
-//
-//	MaxOff           the failure budget (max_unhealthy): how many hives may be unhealthy at once
-//	Deadline         the progress deadline: how long one hive may be unhealthy in total
-//	Off, Silent      out of sync; without a recent report
-//	Unwell           not healthy; a hive is healthy once it has been in sync for HealthyFor
-//	Counts           the hive uses the failure budget whenever it is not healthy
-//	Inherited        an earlier rollout left the hive unhealthy (Carried, once this one changes it)
-//	Placed           selected to be changed; this is the hive's "turn"
-//	Already          had the change before its turn
-//	Has              the hive's declaration contains the change
-//	Idle             an agent to be changed is not up, and the change does not start it
-//	Sight.For        how long the hive has been in its current condition
-//	Left             why a hive is skipped ("left alone")
-//	Return, Back     rollback; rolled back
-//	Looked           the time of the last pass
-//	Driven           the clock for progress deadlines; Ticking while running or rolling back (Moving)
-//	Lonely           the time spent waiting for a first hive to be healthy with the change
-//	Doubt            the remaining grace period for hives to report after a suspected NATS outage
-//	Tally            the summary of the last pass; Tally.Seen is false before the first
 //
 // docs/rollouts.md describes the rules.
 package machine
@@ -65,67 +43,67 @@ type Pass struct {
 	Now    Millis        // time of the pass, by the NATS server's clock
 }
 
-// Advance updates the record and the hives from the observations and from answers, which are the
-// results of this pass's [Pass.Requests]. It then selects the next hives to change or roll back.
-func (l *Pass) Advance(answers []Result) {
-	waited := l.refresh(answers)
-	waited += l.Lonely
-	l.Lonely = 0 // the branches that keep waiting for a first healthy hive store it again
+// Advance updates the record and the hives from the observations and from the results of this
+// pass's [Pass.Requests]. It then selects the next hives to change or roll back.
+func (p *Pass) Advance(results []Result) {
+	waited := p.refresh(results)
+	waited += p.Lonely
+	p.Lonely = 0 // the branches that keep waiting for a first healthy hive store it again
 	waitingFor := ""
-	if l.State == wire.RolloutRunning {
-		waitingFor = l.rollForward(waited)
+	if p.State == wire.RolloutRunning {
+		waitingFor = p.rollForward(waited)
 	}
-	if l.Renew {
+	if p.Renew {
 		waited = 0
 	}
-	if l.State == wire.RolloutReturning {
-		l.resetDeadlines()
-		waitingFor = l.rollBack(waited)
-	} else if l.State == wire.RolloutHalted && l.RollbackFailure != "" {
-		l.endRollbackIfRecovered()
+	if p.State == wire.RolloutReturning {
+		p.resetDeadlines()
+		waitingFor = p.rollBack(waited)
+	} else if p.State == wire.RolloutHalted && p.RollbackFailure != "" {
+		p.endRollbackIfRecovered()
 	}
-	l.Ticking = l.Moving()
-	l.Tally = l.summarize(waitingFor)
+	p.Ticking = p.Moving()
+	p.Tally = p.summarize(waitingFor)
 }
 
-// refresh advances the clock l.Driven, applies the answers and updates the health of every hive. It
+// refresh advances the clock p.Driven, applies the results and updates the health of every hive. It
 // returns the time since the last pass that counts towards progress deadlines.
-func (l *Pass) refresh(answers []Result) (elapsed Millis) {
+func (p *Pass) refresh(results []Result) (elapsed Millis) {
 	// No hive can get the change a second time, so a rollout that has begun to roll back continues with
 	// that, even if it was resumed by an older replica or after it was superseded.
-	if l.Renew && l.State == wire.RolloutRunning && slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.Phase == SelectedForRollback || h.Phase == RolledBack }) {
-		l.RollBack()
+	if p.Renew && p.State == wire.RolloutRunning && slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.Phase == SelectedForRollback || h.Phase == RolledBack }) {
+		p.RollBack()
 	}
-	for i := 0; !l.HasSlots && i < len(l.Hives); i++ {
-		h := &l.Hives[i]
+	for i := 0; !p.HasSlots && i < len(p.Hives); i++ {
+		h := &p.Hives[i]
 		h.Slot = h.Slot || h.Counts && h.usesBudget()
 	}
-	l.HasSlots = true
-	previousPass := l.Looked
-	if elapsed = l.tick(l.Now); l.awaitsReports() {
-		l.Driven, elapsed = l.Driven-elapsed, 0
+	p.HasSlots = true
+	previousPass := p.Looked
+	if elapsed = p.tick(p.Now); p.awaitsReports() {
+		p.Driven, elapsed = p.Driven-elapsed, 0
 	}
-	l.resetDeadlines()
-	for _, a := range answers {
-		l.applyAnswer(a)
+	p.resetDeadlines()
+	for _, result := range results {
+		p.applyResult(result)
 	}
-	for i := range l.Hives {
+	for i := range p.Hives {
 		// A hive starts out as healthy, so mark it unhealthy if the first pass cannot evaluate it
 		// because the observed declaration is missing or outdated.
-		if !l.Tally.Seen && l.declarationBehind(i) {
-			l.Hives[i].setHealthy(false, l.Driven)
+		if !p.Tally.Seen && p.declarationBehind(i) {
+			p.Hives[i].setHealthy(false, p.Driven)
 		}
-		l.updateHealth(i, previousPass)
+		p.updateHealth(i, previousPass)
 	}
 	return elapsed
 }
 
 // awaitsReports reports whether a hive that is subject to the failure budget is silent during the
-// grace period l.Doubt. That period starts after a long gap between two passes, which suggests that
+// grace period p.Doubt. That period starts after a long gap between two passes, which suggests that
 // NATS was down and hives could not report. Progress deadlines are suspended while this holds.
-func (l *Pass) awaitsReports() bool {
-	for i := 0; l.Doubt > 0 && i < len(l.Hives); i++ {
-		if l.Hives[i].budgeted() && l.Sights[i].Condition == Silent {
+func (p *Pass) awaitsReports() bool {
+	for i := 0; p.Doubt > 0 && i < len(p.Hives); i++ {
+		if p.Hives[i].budgeted() && p.Sights[i].Condition == Silent {
 			return true
 		}
 	}
@@ -134,33 +112,33 @@ func (l *Pass) awaitsReports() bool {
 
 // resetDeadlines gives every hive a full progress deadline if a resume or a rollback has set
 // [Record.Renew]. A resume clears each hive's Failed flag. A rollback keeps it for operators to see.
-func (l *Pass) resetDeadlines() {
-	if !l.Renew {
+func (p *Pass) resetDeadlines() {
+	if !p.Renew {
 		return
 	}
-	l.Renew, l.Lonely = false, 0
-	for i := range l.Hives {
-		h := &l.Hives[i]
-		h.resetDeadline(l.Driven)
-		h.Failed, h.Lapsed = h.Failed && l.State == wire.RolloutReturning, false
+	p.Renew, p.Lonely = false, 0
+	for i := range p.Hives {
+		h := &p.Hives[i]
+		h.resetDeadline(p.Driven)
+		h.Failed, h.Lapsed = h.Failed && p.State == wire.RolloutReturning, false
 	}
 }
 
 // describeWait returns the waiting_for text of the status: the hives that have yet to become
 // healthy or, if there are none, the hives that the declare function has yet to change.
-func (l *Pass) describeWait(g *hiveGroups) string {
+func (p *Pass) describeWait(g *hiveGroups) string {
 	if len(g.awaited) > 0 {
-		return l.listNames(g.awaited) + " to be healthy"
+		return p.listNames(g.awaited) + " to be healthy"
 	}
-	return "the declare function to change " + l.listNames(g.writing)
+	return "the declare function to change " + p.listNames(g.writing)
 }
 
 // listNames formats the names of the first few of the given hives for a message.
-func (l *Pass) listNames(hives []int) string {
+func (p *Pass) listNames(hives []int) string {
 	const limit = 3
 	var names []string
 	for _, i := range hives[:min(len(hives), limit)] {
-		names = append(names, l.Hives[i].Name)
+		names = append(names, p.Hives[i].Name)
 	}
 	if len(hives) > limit {
 		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), len(hives)-limit)

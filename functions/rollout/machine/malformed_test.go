@@ -13,11 +13,11 @@ func TestMalformedDeclarations_AreSkippedAndNeverInSync(t *testing.T) {
 	const config wire.Config = `{"a":1}`
 	p, now := Plan{Agents: map[string]*wire.Agent{"web": {Config: config}}}, time.Now()
 	r, _ := DecodeReported([]byte(`{"wanted_revision":1,"agents":{"web":{"state":"up","config_hash":"` + config.Hash() + `"}}}`))
-	for record, verdict := range malformed.Declarations(string(config)) {
+	for record, want := range malformed.Declarations(string(config)) {
 		d, err := DecodeDeclared([]byte(record))
 		s := p.Observer().Compare(&Stored[Declared]{Value: d, Unreadable: err != nil, Revision: 1}, &Stored[Reported]{Value: r, Revision: 1, Time: now}, now)
-		isUp := verdict == malformed.Up
-		if (err != nil) != (verdict == malformed.UnreadableRecord) || (s.Barred == Unreadable) == isUp || (s.Condition == InSync) != isUp || s.Has != isUp || s.Idle {
+		isUp := want == malformed.Up
+		if (err != nil) != (want == malformed.UnreadableRecord) || (s.Barred == Unreadable) == isUp || (s.Condition == InSync) != isUp || s.Has != isUp || s.Idle {
 			t.Errorf("%s: %v, %+v", record, err, s)
 		}
 	}

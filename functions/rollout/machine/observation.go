@@ -13,18 +13,17 @@ import (
 	"muster/wire"
 )
 
-// This file compares the declaration (desired state) of a hive (a managed host) with its last
-// report (observed state), for a rollout: a gradual change to many hives. Only the agents
-// (workloads) that the rollout's plan changes are considered. Agent lists are sorted by name, and
-// Seek advances through a list to the named agent.
+// This file compares a hive's declaration with its last report. Only the agents that the rollout's
+// plan changes are considered. Agent lists are sorted by name, and Seek advances through a list to
+// the named agent.
 
 // Condition is the sync status of a hive with respect to the rollout's agents.
 type Condition uint8
 
 // Values of Condition.
 const (
-	Silent    Condition = iota + 1 // no recent report
-	OutOfSync                      // out of sync
+	Silent Condition = iota + 1 // no recent report
+	OutOfSync
 	InSync
 )
 
@@ -60,9 +59,9 @@ type Observation struct {
 
 // supports reports whether the hive has every feature of a comma-separated list. A hive without a
 // readable report is assumed to have them all.
-func (s *Observation) supports(needs string) bool {
-	lacks := func(feature string) bool { return !slices.Contains(strings.Split(s.features, ","), feature) }
-	return needs == "" || !s.featuresKnown || !slices.ContainsFunc(strings.Split(needs, ","), lacks)
+func (obs *Observation) supports(needs string) bool {
+	lacks := func(feature string) bool { return !slices.Contains(strings.Split(obs.features, ","), feature) }
+	return needs == "" || !obs.featuresKnown || !slices.ContainsFunc(strings.Split(needs, ","), lacks)
 }
 
 // UnknownDuration is the value of [Observation.For] when the duration is unknown, as when the report does not
@@ -85,25 +84,25 @@ type desiredAgent struct {
 	patch      bool       // the plan patches the config
 }
 
-// Observer returns the Lens for the plan's agents.
-func (p *Plan) Observer() (l Observer) {
+// Observer returns the Observer for the plan's agents.
+func (p *Plan) Observer() (o Observer) {
 	for _, name := range p.agentNames() {
 		a := p.Agents[name]
-		l = append(l, desiredAgent{name, agentconfig.Canonical(a.Config).Hash(), a.State, a.Config == "", a.Patch != ""})
+		o = append(o, desiredAgent{name, agentconfig.Canonical(a.Config).Hash(), a.State, a.Config == "", a.Patch != ""})
 	}
-	return l
+	return o
 }
 
-func (l Observer) hasPatch() bool {
-	return slices.ContainsFunc(l, func(w desiredAgent) bool { return w.patch })
+func (o Observer) hasPatch() bool {
+	return slices.ContainsFunc(o, func(w desiredAgent) bool { return w.patch })
 }
 
 // fingerprint hashes the configs that the patched agents have in declaration d. The result of a
 // patch differs from hive to hive, so [Hive.Want] stores, for each hive, the fingerprint that its
 // declaration should have once the patch is applied.
-func (l Observer) fingerprint(d Declared) uint64 {
+func (o Observer) fingerprint(d Declared) uint64 {
 	h := fnv.New64a()
-	for _, want := range l {
+	for _, want := range o {
 		if current, _ := d.agents.Seek(want.name); want.patch {
 			h.Write([]byte(cmp.Or(current.CanonicalHash, current.ConfigHash) + ",")) // CanonicalHash is "" if the two are equal
 		}
@@ -113,98 +112,98 @@ func (l Observer) fingerprint(d Declared) uint64 {
 
 // Observe is like [Observer.Compare], but sets [Observation.Has] only if the patched agents also have the configs
 // that are expected for hive h.
-func (l Observer) Observe(h *Hive, d *Stored[Declared], r *Stored[Reported], now time.Time) Observation {
-	s := l.Compare(d, r, now)
-	s.Has = s.Has && (!l.hasPatch() || l.fingerprint(d.Value) == h.Want)
-	return s
+func (o Observer) Observe(h *Hive, d *Stored[Declared], r *Stored[Reported], now time.Time) Observation {
+	obs := o.Compare(d, r, now)
+	obs.Has = obs.Has && (!o.hasPatch() || o.fingerprint(d.Value) == h.Want)
+	return obs
 }
 
 // Compare compares a hive's declaration d with its report r, as of now. It does not check whether a
 // patch has been applied.
-func (l Observer) Compare(d *Stored[Declared], r *Stored[Reported], now time.Time) Observation {
+func (o Observer) Compare(d *Stored[Declared], r *Stored[Reported], now time.Time) Observation {
 	age := now.Sub(r.Time)
-	s := Observation{Revision: d.Revision, Has: true, For: UnknownDuration, Follows: r.Value.appliedRevision, Age: millis(age)}
-	s.featuresKnown, s.features = r.Revision != 0 && !r.Unreadable, r.Value.features
+	obs := Observation{Revision: d.Revision, Has: true, For: UnknownDuration, Follows: r.Value.appliedRevision, Age: millis(age)}
+	obs.featuresKnown, obs.features = r.Revision != 0 && !r.Unreadable, r.Value.features
 	declaredAgents := d.Value.agents
-	for _, want := range l {
+	for _, want := range o {
 		current, declared := declaredAgents.Seek(want.name)
 		hasConfig := want.keepConfig || cmp.Or(current.CanonicalHash, current.ConfigHash) == want.configHash
-		s.Has = s.Has && declared && current.State == cmp.Or(want.state, current.State) && hasConfig
-		s.Idle = s.Idle || want.state == "" && current.State != wire.Up
+		obs.Has = obs.Has && declared && current.State == cmp.Or(want.state, current.State) && hasConfig
+		obs.Idle = obs.Idle || want.state == "" && current.State != wire.Up
 		switch {
 		case d.Unreadable, declared && current.State == "": // an empty state means that the agent cannot be decoded
-			s.Barred = Unreadable
+			obs.Barred = Unreadable
 		case current.State == wire.Destroyed && want.state != current.State:
-			s.Barred = cmp.Or(s.Barred, Destroyed)
+			obs.Barred = cmp.Or(obs.Barred, Destroyed)
 		case !declared && want.state == "":
-			s.Barred = cmp.Or(s.Barred, Undeclared)
+			obs.Barred = cmp.Or(obs.Barred, Undeclared)
 		}
 	}
-	s.Idle = s.Idle && s.Barred != Unreadable // the agent may well be up
+	obs.Idle = obs.Idle && obs.Barred != Unreadable // the agent may well be up
 	switch {
 	case d.Unreadable:
-		s.Condition, s.Error = OutOfSync, skipMessages[Unreadable]
+		obs.Condition, obs.Error = OutOfSync, skipMessages[Unreadable]
 	case r.Unreadable:
-		s.Condition, s.Error = OutOfSync, "the hive's report cannot be read"
+		obs.Condition, obs.Error = OutOfSync, "the hive's report cannot be read"
 	default:
-		l.compare(&s, d, &r.Value, now)
+		o.compare(&obs, d, &r.Value, now)
 	}
 	if (fleet.Hive{HasReport: r.Revision != 0, Age: age}).Check() == fleet.Silent {
-		s.Condition, s.For, s.WasOff = Silent, UnknownDuration, r.Revision != 0 && s.Condition == OutOfSync
+		obs.Condition, obs.For, obs.WasOff = Silent, UnknownDuration, r.Revision != 0 && obs.Condition == OutOfSync
 	}
-	return s
+	return obs
 }
 
-// compare sets the condition in s and its duration. A hive has been in sync since the last of its
+// compare sets the condition in obs and its duration. A hive has been in sync since the last of its
 // agents came into sync, and out of sync since the first of them went out of sync. An agent that is
 // not declared yet is ignored.
-func (l Observer) compare(s *Observation, d *Stored[Declared], r *Reported, now time.Time) {
+func (o Observer) compare(obs *Observation, d *Stored[Declared], r *Reported, now time.Time) {
 	inSyncFor, outOfSyncFor := forever, UnknownDuration
-	// Omit the report's age, so that even a stale report yields InSync or Off. See needs that
-	// result for WasOff, and then replaces it with Silent.
+	// Omit the report's age, so that even a stale report yields InSync or OutOfSync. Compare needs
+	// that result for WasOff, and then replaces it with Silent.
 	hive := fleet.Hive{Revision: d.Revision, HasReport: true, Follows: r.appliedRevision, Problem: r.problem}
 	declaredAgents, reportedAgents := d.Value.agents, r.agents
-	s.downFor, s.applied = forever, true
-	for _, want := range l {
+	obs.downFor, obs.applied = forever, true
+	for _, want := range o {
 		current, declared := declaredAgents.Seek(want.name)
 		got, listed := reportedAgents.Seek(want.name)
 		stateAge := UnknownDuration
 		if listed && Millis(got.StateAge) != UnknownDuration {
-			stateAge = Millis(got.StateAge) + s.Age // how long the agent has been in its reported state, as of now
+			stateAge = Millis(got.StateAge) + obs.Age // how long the agent has been in its reported state, as of now
 		}
-		s.downFor = min(s.downFor, downFor(got.State, stateAge))
+		obs.downFor = min(obs.downFor, downFor(got.State, stateAge))
 		if !declared {
 			continue
 		}
 		otherConfig := got.ConfigHash != current.ConfigHash && current.State != wire.Destroyed
-		s.applied = s.applied && !otherConfig && hive.State(current.Declared, got.Reported) == current.State
-		s.otherConfig = s.otherConfig || otherConfig
-		s.interrupted = s.interrupted || otherConfig && got.ConfigHash != "" && got.State == wire.StateUnknown
-		cause := hive.Agent(current.Declared, got.Reported) // why the agent is out of sync, or OK
+		obs.applied = obs.applied && !otherConfig && hive.State(current.Declared, got.Reported) == current.State
+		obs.otherConfig = obs.otherConfig || otherConfig
+		obs.interrupted = obs.interrupted || otherConfig && got.ConfigHash != "" && got.State == wire.StateUnknown
+		cause := hive.Agent(current.Declared, got.Reported) // why the agent is out of sync, if it is
 		if cause == fleet.InSync {
 			if current.State == wire.Offline && want.state == wire.Up { // like an undeclared agent, it has no health to prove
 				stateAge = forever
 			}
-			inSyncFor, s.CheckAge = min(inSyncFor, stateAge), max(s.CheckAge, Millis(got.CheckAge))
+			inSyncFor, obs.CheckAge = min(inSyncFor, stateAge), max(obs.CheckAge, Millis(got.CheckAge))
 			continue
 		}
-		if outOfSyncFor = max(outOfSyncFor, stateAge); s.Agent != "" {
+		if outOfSyncFor = max(outOfSyncFor, stateAge); obs.Agent != "" {
 			continue
 		}
-		s.Agent, s.Error = want.name, cmp.Or(got.Error, r.problem)
+		obs.Agent, obs.Error = want.name, cmp.Or(got.Error, r.problem)
 		// hive.State is the reported state, or unknown if that describes an earlier agent of this name.
 		if state := hive.State(current.Declared, got.Reported); state != current.State {
-			s.Reported = state
+			obs.Reported = state
 		}
 	}
 	switch {
-	case s.Agent == "":
-		s.Condition, s.For = InSync, inSyncFor
+	case obs.Agent == "":
+		obs.Condition, obs.For = InSync, inSyncFor
 	// the report predates the declaration, so count at most the time since the declaration changed
 	case r.appliedRevision < d.Revision:
-		s.Condition, s.For = OutOfSync, min(outOfSyncFor, millis(now.Sub(d.Time)))
+		obs.Condition, obs.For = OutOfSync, min(outOfSyncFor, millis(now.Sub(d.Time)))
 	default:
-		s.Condition, s.For = OutOfSync, outOfSyncFor
+		obs.Condition, obs.For = OutOfSync, outOfSyncFor
 	}
 }
 
@@ -229,19 +228,19 @@ const maxErrorLen = 200
 
 // problem describes for operators why the hive is not in sync. It returns "" if the hive is in
 // sync.
-func (s Observation) problem() string {
-	text := s.Error
+func (obs Observation) problem() string {
+	text := obs.Error
 	switch {
-	case s.Condition == Silent:
+	case obs.Condition == Silent:
 		return "the hive is not reporting"
-	case s.Agent != "" && s.Error != "":
-		text = s.Agent + ": " + s.Error
-	case s.Condition == OutOfSync && s.Error == "" && s.Follows < s.Revision:
+	case obs.Agent != "" && obs.Error != "":
+		text = obs.Agent + ": " + obs.Error
+	case obs.Condition == OutOfSync && obs.Error == "" && obs.Follows < obs.Revision:
 		return "the hive has not applied its latest declaration"
-	case s.Reported != "":
-		text = s.Agent + " is reported as " + string(s.Reported)
-	case s.Agent != "":
-		text = s.Agent + " does not have the declared config"
+	case obs.Reported != "":
+		text = obs.Agent + " is reported as " + string(obs.Reported)
+	case obs.Agent != "":
+		text = obs.Agent + " does not have the declared config"
 	}
 	return strings.ToValidUTF8(wire.OneLine(truncate(text)), "")
 }

@@ -9,7 +9,7 @@ import (
 	"muster/wire"
 )
 
-func TestLens_GoesByTheRolloutsAgentsAlone(t *testing.T) {
+func TestObserver_ConsidersOnlyTheRolloutsAgents(t *testing.T) {
 	const up, minute = `"web":{"state":"up"}`, `"since":"2001-01-01T00:00:00Z"`
 	p, _ := parse(`"agents":{"web":{"state":"up","config":{}}}`)
 	now := time.Now()
@@ -19,15 +19,15 @@ func TestLens_GoesByTheRolloutsAgentsAlone(t *testing.T) {
 		age                time.Duration
 		want               Observation
 	}{
-		"another agent is off":  {up + `,"db":{"state":"up"},"x":7`, up, 1, 0, Observation{Has: true, Condition: InSync, For: UnknownDuration}},
-		"its clock is wrong":    {up, `"web":{"state":"up",` + minute + `}`, 0, time.Second, Observation{Has: true, Condition: InSync, For: 61 * second}},
-		"an error":              {up, `"web":{"state":"up","error":"x",` + minute + `}`, 0, 0, Observation{Has: true, Condition: OutOfSync, For: 60 * second}},
-		"declared a moment ago": {up, `"web":{"state":"paused",` + minute + `}`, 1, 0, Observation{Has: true, Condition: OutOfSync}},
-		"another config":        {`"web":{"state":"up","config":{"a":1}}`, up, 0, 0, Observation{Condition: OutOfSync, For: UnknownDuration}},
-		"a new agent":           {``, ``, 0, 0, Observation{Condition: InSync, For: forever}},
-		"stale":                 {up, up, 0, 31 * time.Second, Observation{Has: true, Condition: Silent, For: UnknownDuration}},
-		"destroyed":             {`"web":{"state":"destroyed"}`, up, 0, 0, Observation{Barred: Destroyed, Condition: OutOfSync, For: UnknownDuration}},
-		"unreadable":            {`"web":{"state":"sideways"}`, up, 0, 0, Observation{Barred: Unreadable, Condition: OutOfSync, For: UnknownDuration}},
+		"another agent is out of sync": {up + `,"db":{"state":"up"},"x":7`, up, 1, 0, Observation{Has: true, Condition: InSync, For: UnknownDuration}},
+		"its clock is wrong":           {up, `"web":{"state":"up",` + minute + `}`, 0, time.Second, Observation{Has: true, Condition: InSync, For: 61 * second}},
+		"an error":                     {up, `"web":{"state":"up","error":"x",` + minute + `}`, 0, 0, Observation{Has: true, Condition: OutOfSync, For: 60 * second}},
+		"declared a moment ago":        {up, `"web":{"state":"paused",` + minute + `}`, 1, 0, Observation{Has: true, Condition: OutOfSync}},
+		"another config":               {`"web":{"state":"up","config":{"a":1}}`, up, 0, 0, Observation{Condition: OutOfSync, For: UnknownDuration}},
+		"a new agent":                  {``, ``, 0, 0, Observation{Condition: InSync, For: forever}},
+		"stale":                        {up, up, 0, 31 * time.Second, Observation{Has: true, Condition: Silent, For: UnknownDuration}},
+		"destroyed":                    {`"web":{"state":"destroyed"}`, up, 0, 0, Observation{Barred: Destroyed, Condition: OutOfSync, For: UnknownDuration}},
+		"unreadable":                   {`"web":{"state":"sideways"}`, up, 0, 0, Observation{Barred: Unreadable, Condition: OutOfSync, For: UnknownDuration}},
 	} {
 		d, err := DecodeDeclared([]byte(`{"agents":{` + c.declared + `}}`))
 		r, unread := DecodeReported(fmt.Appendf(nil, `{"wanted_revision":%d,"reported_at":"2001-01-01T00:01:00Z","agents":{%s}}`, 5-c.behind, c.reported))
@@ -41,7 +41,7 @@ func TestLens_GoesByTheRolloutsAgentsAlone(t *testing.T) {
 	}
 }
 
-func TestLens_FindsItsAgentsAmongOthersOfAnySize(t *testing.T) {
+func TestObserver_FindsItsAgentsAmongOthersOfAnySize(t *testing.T) {
 	const up = `{"state":"up"}`
 	p, _ := parse(`"agents":{"b":` + up + `,"c":` + up + `,"d":` + up + `}`)
 	long, now := strings.Repeat("b", 1000), time.Now()
@@ -68,11 +68,11 @@ func TestHiveOfTenAgents_IsKeptInFewBytes(t *testing.T) {
 
 func TestHealth_CountsFromTheReportOfTheChange(t *testing.T) {
 	p, _ := parse(`"healthy_for":"2s"`)
-	l := Pass{Record: Begin("id", p, 1, second), Hives: []Hive{{At: 2, Made: 2, Phase: Changed, Counts: true, Unwell: true}}}
+	pass := Pass{Record: Begin("id", p, 1, second), Hives: []Hive{{At: 2, Made: 2, Phase: Changed, Counts: true, Unwell: true}}}
 	for n := Millis(1); n <= 7; n++ {
-		l.Now, l.Sights = n*second, []Observation{{Revision: 2, Has: true, Condition: InSync, For: 3600 * second, Follows: 1 + uint64(n/5)}}
-		if l.Advance(nil); l.Ended() != (n == 7) {
-			t.Fatalf("it is %s at second %d; the report came at second 5", l.State, n)
+		pass.Now, pass.Sights = n*second, []Observation{{Revision: 2, Has: true, Condition: InSync, For: 3600 * second, Follows: 1 + uint64(n/5)}}
+		if pass.Advance(nil); pass.Ended() != (n == 7) {
+			t.Fatalf("it is %s at second %d; the report came at second 5", pass.State, n)
 		}
 	}
 }
@@ -91,22 +91,22 @@ func TestRecordFromABackup_FindsWhatWasChangedSince(t *testing.T) {
 
 func TestStatus_KeepsTheErrorOfAHiveThatFailsBetweenTwoCrashes(t *testing.T) {
 	p, _ := parse(`"healthy_for":"2s","deadline":"3s"`)
-	l := Pass{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", Phase: Changed, Counts: true}}}
-	for l.Sights = []Observation{{Has: true, Condition: OutOfSync, Agent: "web", Error: "no\nport"}}; l.Moving(); l.Now += second {
-		l.Advance(nil)
-		l.Sights[0] = Observation{Has: true, Condition: InSync}
+	pass := Pass{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", Phase: Changed, Counts: true}}}
+	for pass.Sights = []Observation{{Has: true, Condition: OutOfSync, Agent: "web", Error: "no\nport"}}; pass.Moving(); pass.Now += second {
+		pass.Advance(nil)
+		pass.Sights[0] = Observation{Has: true, Condition: InSync}
 	}
-	if got := l.Status("").Worst[0]; got != (wire.RolloutHive{Hive: "h1", Why: "failed", Error: "web: no port"}) {
+	if got := pass.Status("").Worst[0]; got != (wire.RolloutHive{Hive: "h1", Why: "failed", Error: "web: no port"}) {
 		t.Errorf("%+v", got)
 	}
 }
 
 func TestStatus_OmitsAnErrorFromBeforeTheChange(t *testing.T) {
 	p, _ := parse(``)
-	l := Pass{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", At: 2, Made: 2, Phase: Changed, Counts: true}}}
-	l.Sights = []Observation{{Revision: 2, Follows: 1, Has: true, Condition: OutOfSync, Agent: "web", Error: "of the last version"}}
-	if l.Advance(nil); l.Status("").Worst[0].Error != "the hive has not applied its latest declaration" {
-		t.Errorf("%+v", l.Status("").Worst)
+	pass := Pass{Record: Begin("id", p, 1, 0), Hives: []Hive{{Name: "h1", At: 2, Made: 2, Phase: Changed, Counts: true}}}
+	pass.Sights = []Observation{{Revision: 2, Follows: 1, Has: true, Condition: OutOfSync, Agent: "web", Error: "of the last version"}}
+	if pass.Advance(nil); pass.Status("").Worst[0].Error != "the hive has not applied its latest declaration" {
+		t.Errorf("%+v", pass.Status("").Worst)
 	}
 }
 
@@ -116,22 +116,22 @@ func TestHealth_NeedsAPassedCheckAfterHealthyFor(t *testing.T) {
 		confirmed Millis // when a check passes again; until then reports repeat the one of second 1
 		want      wire.RolloutStage
 	}{{25 * second, wire.RolloutDone}, {35 * second, wire.RolloutHalted}} {
-		l := Pass{Record: Begin("id", p, 1, 0), Hives: []Hive{{Phase: Changed, Counts: true, Unwell: true, At: 2, Made: 2}}}
-		for l.Now = second; l.Moving(); l.Now += second {
-			l.Sights = []Observation{{Revision: 2, Follows: 2, Has: true, Condition: InSync, For: l.Now}}
-			if l.Now < c.confirmed {
-				l.Sights[0].CheckAge = l.Now - second
+		pass := Pass{Record: Begin("id", p, 1, 0), Hives: []Hive{{Phase: Changed, Counts: true, Unwell: true, At: 2, Made: 2}}}
+		for pass.Now = second; pass.Moving(); pass.Now += second {
+			pass.Sights = []Observation{{Revision: 2, Follows: 2, Has: true, Condition: InSync, For: pass.Now}}
+			if pass.Now < c.confirmed {
+				pass.Sights[0].CheckAge = pass.Now - second
 			}
-			l.Advance(nil)
+			pass.Advance(nil)
 		}
-		if l.State != c.want || l.Now < 25*second {
-			t.Errorf("confirmed at %s: %s at %s, want %s", c.confirmed, l.State, l.Now, c.want)
+		if pass.State != c.want || pass.Now < 25*second {
+			t.Errorf("confirmed at %s: %s at %s, want %s", c.confirmed, pass.State, pass.Now, c.want)
 		}
 	}
 }
 
 // Rollouts apply the same rule as declare.status.
-func TestLens_SeesWhatStatusSees(t *testing.T) {
+func TestObserver_AgreesWithStatus(t *testing.T) {
 	p, _ := parse(``)
 	now := time.Now()
 	for _, c := range []struct{ declared, report, want string }{
@@ -149,10 +149,10 @@ func TestLens_SeesWhatStatusSees(t *testing.T) {
 
 func TestSteps_AnIdleHiveDoesNotFillOne(t *testing.T) {
 	p, _ := parse(`"steps":["1","100%"]`)
-	l := Pass{Record: Begin("id", p, 2, 0), Hives: []Hive{{Phase: Changed, Counts: true}, {}}}
-	l.Sights = []Observation{{Has: true, Idle: true, Condition: InSync, For: forever}, {Condition: InSync, For: forever}}
-	if l.Advance(nil); l.Step != 0 || l.Hives[1].Phase != Selected {
-		t.Errorf("the running hive should be the first step: %+v", l)
+	pass := Pass{Record: Begin("id", p, 2, 0), Hives: []Hive{{Phase: Changed, Counts: true}, {}}}
+	pass.Sights = []Observation{{Has: true, Idle: true, Condition: InSync, For: forever}, {Condition: InSync, For: forever}}
+	if pass.Advance(nil); pass.Step != 0 || pass.Hives[1].Phase != Selected {
+		t.Errorf("the running hive should be the first step: %+v", pass)
 	}
 }
 
@@ -164,21 +164,21 @@ func TestInherit_TheSlotStaysWithTheHiveThatWasStopped(t *testing.T) {
 		{Name: "h1", Phase: Changed, Counts: true, Unwell: true}, {Name: "h2", Phase: Changed, Counts: true, Unwell: true, Slot: true},
 	})
 	for _, h2Down := range []Millis{0, 3 * second} {
-		l := Pass{Record: Begin("id", p, 2, 0), Hives: []Hive{{Name: "h1"}, {Name: "h2"}}}
-		Inherit(l.Hives, listed)
-		l.Sights = []Observation{{Condition: OutOfSync, downFor: 16 * second}, {Condition: OutOfSync, downFor: h2Down}}
-		if l.Advance(nil); l.Hives[0].Phase != Waiting || l.Hives[1].Phase != Selected {
-			t.Errorf("h2 is down for %s: %+v", h2Down, l.Hives)
+		pass := Pass{Record: Begin("id", p, 2, 0), Hives: []Hive{{Name: "h1"}, {Name: "h2"}}}
+		Inherit(pass.Hives, listed)
+		pass.Sights = []Observation{{Condition: OutOfSync, downFor: 16 * second}, {Condition: OutOfSync, downFor: h2Down}}
+		if pass.Advance(nil); pass.Hives[0].Phase != Waiting || pass.Hives[1].Phase != Selected {
+			t.Errorf("h2 is down for %s: %+v", h2Down, pass.Hives)
 		}
 	}
 }
 
 func TestInherit_AHiveThatWasSetOfflineGivesItsSlotBack(t *testing.T) {
 	p, _ := parse(``)
-	l := Pass{Record: Begin("id", p, 2, 0), Hives: []Hive{{Name: "h1"}, {Name: "h2"}}}
-	Inherit(l.Hives, []string{"h1", "h1"})
-	l.Sights = []Observation{{Condition: Silent, Idle: true}, {Condition: InSync, For: forever}}
-	if l.Advance(nil); l.Hives[0].Phase != Waiting || l.Hives[1].Phase != Selected {
-		t.Errorf("%+v", l.Hives)
+	pass := Pass{Record: Begin("id", p, 2, 0), Hives: []Hive{{Name: "h1"}, {Name: "h2"}}}
+	Inherit(pass.Hives, []string{"h1", "h1"})
+	pass.Sights = []Observation{{Condition: Silent, Idle: true}, {Condition: InSync, For: forever}}
+	if pass.Advance(nil); pass.Hives[0].Phase != Waiting || pass.Hives[1].Phase != Selected {
+		t.Errorf("%+v", pass.Hives)
 	}
 }

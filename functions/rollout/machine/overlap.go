@@ -7,22 +7,10 @@ import (
 	"muster/wire"
 )
 
-// This file handles successive rollouts that change the same agents (workloads) on the same hives
-// (managed hosts). A rollout inherits the hives that earlier rollouts left unhealthy: it changes
-// them first, and they count against its failure budget, the limit on unhealthy hives. A later
-// rollout also supersedes an earlier one on each hive that the later one has reached, so that
-// resuming or rolling back the earlier one does not overwrite the later change.
-//
-// A [Record] is a stored rollout, and a [Hive] is its progress on one hive. In a Hive, Made is the
-// revision of the hive's declaration (desired state) that the rollout wrote, or 0, and At is the
-// revision up to which it has read the declaration's history. Unwell means unhealthy, and Counts
-// means subject to the failure budget. Left is the reason why the hive is skipped, or "", where
-// Touched means that another writer changed its agents.
-//
-// A hive's phase goes from Waiting through Placed (selected; the write may be in flight) to
-// Changed, or is Already if the hive had the change beforehand. In a rollback it goes through
-// Recalled (selected) to Back (rolled back), or to Stuck if no agent can be rolled back. The
-// rollout states "returning" and "returned" mean rolling back and rolled back.
+// This file handles successive rollouts that change the same agents on the same hives. A rollout
+// inherits the hives that earlier rollouts left unhealthy: it changes them first, and they count against
+// its failure budget. A later rollout also supersedes an earlier one on each hive that the later one has
+// reached, so that resuming or rolling back the earlier one does not overwrite the later change.
 
 // findHive returns the named hive from a list that is sorted by name, or nil if it is absent.
 func findHive(hives []Hive, name string) *Hive {
@@ -60,7 +48,6 @@ func (r *Record) LeftUnhealthy(listed []string, hives []Hive) []string {
 	next := slices.DeleteFunc(slices.Clone(listed), func(name string) bool {
 		h := findHive(hives, name)
 		entries[name]++
-		// Tally.Seen is false until a reconcile pass has evaluated the hives' health.
 		return h != nil && r.Tally.Seen && (h.Left == Removed || h.Left == "" && !h.Unwell && !h.Inherited && !h.writePending())
 	})
 	for i := range hives {
@@ -116,27 +103,25 @@ func (h *Hive) supersedes(earlier *Hive) bool {
 	return h.Made > earlier.At || h.Made == earlier.At && earlier.Left == Touched
 }
 
-// Supersede ends the halted rollout of reconcile pass l if later rollouts have taken over every
-// hive that it has changed and not skipped. A hive on which it could still roll back some agents
-// must also have been in sync for the duration Plan.HealthyFor.
+// Supersede ends the halted rollout if later rollouts have taken over every hive that it has
+// changed and not skipped. A hive on which it could still roll back some agents must also have been
+// in sync for the duration Plan.HealthyFor.
 //
-// marked holds the hives that [Record.MarkSuperseded] has marked, keyed by index into l.Hives. by
+// marked holds the hives that [Record.MarkSuperseded] has marked, keyed by index into p.Hives. by
 // holds the names of the later rollouts.
-func (l *Pass) Supersede(marked map[int]Hive, by []string) {
-	if l.State != wire.RolloutHalted || len(by) == 0 {
+func (p *Pass) Supersede(marked map[int]Hive, by []string) {
+	if p.State != wire.RolloutHalted || len(by) == 0 {
 		return
 	}
-	for i, h := range l.Hives {
+	for i, h := range p.Hives {
 		m, takenOver := marked[i]
-		s := l.Sights[i] // the hive's current observation
-		// For is how long the hive has been in its condition, or Untold if that is unknown.
-		// Revertible lists the agents that this rollout could still roll back.
-		recovered := s.Condition == InSync && (s.For == UnknownDuration || s.For >= l.Plan.HealthyFor)
-		if h.Phase == Changed && (!takenOver && h.Left == "" || takenOver && !recovered && len(l.Plan.Revertible(&m)) > 0) {
+		obs := p.Sights[i]
+		recovered := obs.Condition == InSync && (obs.For == UnknownDuration || obs.For >= p.Plan.HealthyFor)
+		if h.Phase == Changed && (!takenOver && h.Left == "" || takenOver && !recovered && len(p.Plan.Revertible(&m)) > 0) {
 			return
 		}
 	}
-	l.end(wire.RolloutSuperseded, "superseded by "+strings.Join(by, ", "))
+	p.end(wire.RolloutSuperseded, "superseded by "+strings.Join(by, ", "))
 }
 
 // IsSuperseded reports whether a later rollout has taken over some of the hive's agents.

@@ -20,8 +20,7 @@ type Millis int64
 
 func (m Millis) String() string { return (time.Duration(m) * time.Millisecond).String() }
 
-// Plan is the validated request of a rollout, with defaults applied. A rollout makes one change to
-// the agents (workloads) of many hives (managed hosts), in steps.
+// Plan is the validated request of a rollout, with defaults applied.
 type Plan struct {
 	Agents     map[string]*wire.Agent `json:"agents"`         // the change, by agent name
 	Steps      []string               `json:"steps"`          // cumulative hive counts ("5") or percentages ("10%")
@@ -92,9 +91,9 @@ func validateSelection(s wire.RolloutStart) error {
 	return nil
 }
 
-// normalizeAgents validates the change, and returns a copy with configs and patches (partial
-// configs) in compact JSON. That is the form used by declare, the service that stores each hive's
-// desired state. normalizeAgents rejects a change that declare would reject regardless of the hive.
+// normalizeAgents validates the change, and returns a copy with configs and patches in compact
+// JSON, the form that declare uses. normalizeAgents rejects a change that declare would reject
+// regardless of the hive.
 func normalizeAgents(agents map[string]*wire.Agent) (map[string]*wire.Agent, error) {
 	if len(agents) == 0 || len(agents) > maxAgents {
 		return nil, wire.Invalid("agents", `agents is required, with 1 to %d entries, for example {"web":{"state":"up"}}`, maxAgents)

@@ -45,7 +45,7 @@ var invalidRequests = [][2]string{
 	{`"deadline":"30s"`, "healthy_for"}, {`"deadline":"0s"`, "deadline"}, {`"deadline":"5"`, "deadline"}, {`"on_failure":"stop"`, "on_failure"},
 }
 
-func TestParse_NamesWhatIsWrong(t *testing.T) {
+func TestParse_ErrorNamesTheInvalidField(t *testing.T) {
 	for _, m := range invalidRequests {
 		if _, err := parse(m[0]); err == nil || wire.AsError(err).Details["field"] != m[1] {
 			t.Errorf("%.60s: %v; want an error for field %s", m[0], err, m[1])
@@ -93,7 +93,7 @@ func TestRecord_IsSmallHoweverManyHivesThereAre(t *testing.T) {
 	}
 }
 
-func TestRecord_Turns(t *testing.T) {
+func TestRecord_Transitions(t *testing.T) {
 	for from, want := range map[wire.RolloutStage]string{ // after pause, resume, return, cancel
 		"running": "paused running returning cancelled", "paused": "paused running returning cancelled",
 		"halted": "- running returning cancelled", "returning": "- - returning cancelled", "returned": "- - returned -",

@@ -3,10 +3,7 @@ package machine
 import "muster/wire"
 
 // This file defines the stored record of a rollout, the state transitions that operators can
-// request, and the rollout's clock. A rollout makes one change to the agents (workloads) of many
-// hives (managed hosts), in steps. A replica (Muster server process) drives it by running reconcile
-// passes, each of which checks the hives and decides which to change next. A changed hive fails
-// once it has been unhealthy for the plan's progress deadline.
+// request, and the rollout's clock.
 //
 // The states "returning" and "returned" mean rolling back and rolled back. A "halted" rollout has
 // failed and changes no more hives. It becomes "superseded" once later rollouts have taken over
@@ -71,7 +68,7 @@ const awaitingFirstPass = "a replica to check the hives"
 func (r *Record) Exists() bool { return r.State != "" }
 
 // Ended reports whether the rollout is done, rolled back, cancelled or superseded. No replica
-// drives an ended rollout, unless Resume or Return restarts it. A halted rollout has not ended.
+// drives an ended rollout, unless Resume or RollBack restarts it. A halted rollout has not ended.
 func (r *Record) Ended() bool { return r.Exists() && !r.Active() && r.State != wire.RolloutHalted }
 
 // Moving reports whether the rollout is running or rolling back. Only then are hives changed and do
@@ -114,7 +111,7 @@ func (r *Record) Resume() bool {
 }
 
 // RollBack starts a rollback, or continues one that has halted, unless one is running or has finished.
-// An automatic rollback becomes one on request. Return is allowed in every state, so it returns true.
+// An automatic rollback becomes one on request. RollBack is allowed in every state, so it returns true.
 func (r *Record) RollBack() bool {
 	if r.State == wire.RolloutCancelled || r.State == wire.RolloutSuperseded {
 		r.Message = ""
@@ -154,9 +151,9 @@ func joinMessages(a, b string) string {
 	return a + "; " + b
 }
 
-// ChangeID returns the request ID (idempotency key) with which the change is written to each hive's
-// desired state. To cancel a write that may be in flight, a replica sends an empty change with the
-// same ID. Only the request that arrives first takes effect.
+// ChangeID returns the request ID with which the change is written to each hive's declaration. To
+// cancel a write that may be in flight, a replica sends an empty change with the same ID. Only the
+// request that arrives first takes effect.
 func (r *Record) ChangeID() string { return r.ID + "-forth" }
 
 // RollbackID returns the request ID with which the rollback is written to each hive.
@@ -168,8 +165,8 @@ const (
 	minSaveInterval, maxSaveInterval Millis = 1000, 5000
 	idleSaveInterval                 Millis = 10_000 // while the rollout is paused or halted
 
-	// After a gap longer than outageGap, NATS may have been unavailable and the hives' status
-	// reports may all be stale. Hives then get a grace period of outageGap to report again.
+	// After a gap longer than outageGap, NATS may have been unavailable and the hives' reports may
+	// all be stale. Hives then get a grace period of outageGap to report again.
 	outageGap Millis = 15_000
 )
 

@@ -7,21 +7,14 @@ import (
 	"muster/wire"
 )
 
-// A rollout gradually applies one change to agents (workloads) on many hives (managed hosts). This
-// file defines the requests (orders) that a reconcile pass of a rollout (a [Pass]) produces, and
-// applies their results (answers). The driver, the code that does the I/O, sends them to the
-// declare service, which owns each hive's declaration (its desired state) and its revision history.
-//
-// A hive's phase is Waiting before its turn, Placed while its change is pending and Changed
-// afterwards, or Already if it needed no change. In a rollback (state "returning") it is Recalled
-// and then Back, or Stuck if the rollback is impossible. [Hive.At] is the revision up to which the
-// hive's history has been read, and [Hive.Left] is the reason why the hive is skipped.
+// This file defines the requests that a [Pass] produces, and applies their results. The driver
+// sends the requests to the declare function.
 
-// RequestKind is the kind of an [Request].
+// RequestKind is the kind of a [Request].
 type RequestKind uint8
 
-// Values of Verb. Each request is safe to repeat, to deliver late, and to execute without the reply
-// being received by the driver.
+// Values of RequestKind. Each request is safe to repeat, to deliver late, and to execute without
+// the reply being received by the driver.
 const (
 	Check   RequestKind = iota + 1 // read the hive's history after revision [Hive.At]
 	Write                          // write the change, unless another writer changed the plan's agents after [Hive.At]
@@ -35,8 +28,8 @@ type Request struct {
 	Hive int // index into [Pass.Hives]
 }
 
-// Result is the result of an Order. An order that fails with a transient error has no Answer, and a
-// later pass repeats it.
+// Result is the result of a [Request]. A request that fails with a transient error has no Result,
+// and a later pass repeats it.
 type Result struct {
 	Order          // the [Request] that this is the result of
 	At      uint64 // revision up to which the hive's history has been read
@@ -51,17 +44,17 @@ type Result struct {
 // a copy and modifies nothing.
 //
 // An earlier pass selected the hives to write and saved that decision. Hives may have failed or
-// recovered since then, so Orders admits each write again. A write that now needs a slot also waits
-// until that slot is saved.
-func (l Pass) Requests() []Request {
-	l.Hives = slices.Clone(l.Hives)
-	l.refresh(nil)
+// recovered since then, so Requests admits each write again. A write that now needs a slot also
+// waits until that slot is saved.
+func (p Pass) Requests() []Request {
+	p.Hives = slices.Clone(p.Hives)
+	p.refresh(nil)
 	admitted := map[int]bool{}
-	if l.Moving() && slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.writePending() }) {
-		g := l.classify()
+	if p.Moving() && slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.writePending() }) {
+		g := p.classify()
 		for _, i := range slices.Concat(g.ahead[rankHolding], g.ahead[rankSelected]) {
-			if h := &l.Hives[i]; !h.queued() {
-				admitted[i] = (h.usesBudget() || !l.needsSlot(i)) && l.admit(g, i) && h.writePending()
+			if h := &p.Hives[i]; !h.queued() {
+				admitted[i] = (h.usesBudget() || !p.needsSlot(i)) && p.admit(g, i) && h.writePending()
 			}
 		}
 		for _, i := range g.writing {
@@ -69,59 +62,55 @@ func (l Pass) Requests() []Request {
 		}
 	}
 	var changes, checks []Request
-	for i := range l.Hives {
-		switch h := &l.Hives[i]; {
-		case h.Phase == Selected && l.isReverting():
+	for i := range p.Hives {
+		switch h := &p.Hives[i]; {
+		case h.Phase == Selected && p.isReverting():
 			changes = append(changes, Request{Abandon, i})
 		case h.Phase == Selected && admitted[i]:
 			changes = append(changes, Request{Write, i})
 		case admitted[i]:
 			changes = append(changes, Request{Undo, i})
-		case h.Left == "" && l.Sights[i].Revision != h.At:
+		case h.Left == "" && p.Sights[i].Revision != h.At:
 			checks = append(checks, Request{Check, i})
 		}
 	}
 	return append(changes, checks...)
 }
 
-// applyAnswer updates a hive's progress with the result of an order. h.Counts makes the hive
-// subject to the failure budget. markWritten starts the time within which the hive must become
-// healthy. That time is measured on l.Driven, a clock that advances only while the rollout is
-// running or rolling back.
-func (l *Pass) applyAnswer(a Result) {
-	h := &l.Hives[a.Hive]
+// applyResult updates a hive's progress with the result of a request.
+func (p *Pass) applyResult(result Result) {
+	h := &p.Hives[result.Hive]
 	// A hive keeps its first reason for being skipped, unless that is Unsupported (the hive is too
-	// old). An upgrade of the hive clears Unsupported, and a.Left would be lost with it.
-	if h.Left == Unsupported && a.Left != "" {
-		h.Left = a.Left
+	// old). An upgrade of the hive clears Unsupported, and result.Left would be lost with it.
+	if h.Left == Unsupported && result.Left != "" {
+		h.Left = result.Left
 	}
-	h.At, h.Left = max(h.At, a.At), cmp.Or(h.Left, a.Left)
+	h.At, h.Left = max(h.At, result.At), cmp.Or(h.Left, result.Left)
 	switch {
-	case h.Phase == Selected && a.Forth != 0:
-		h.markWritten(Changed, a.Forth, l.Driven)
+	case h.Phase == Selected && result.Forth != 0:
+		h.markWritten(Changed, result.Forth, p.Driven)
 	// The history has this rollout's change, although the stored phase says that it was never sent.
 	// The rollout's record was restored from an older backup, so bring the phase up to date.
-	case a.Forth != 0 && (h.Phase == Waiting || h.Phase == AlreadyChanged):
+	case result.Forth != 0 && (h.Phase == Waiting || h.Phase == AlreadyChanged):
 		h.Counts, h.Slot = true, true
-		h.markWritten(Changed, a.Forth, l.Driven)
-	case h.Phase == Selected && (a.Left != "" || a.Verb == Abandon):
+		h.markWritten(Changed, result.Forth, p.Driven)
+	case h.Phase == Selected && (result.Left != "" || result.Verb == Abandon):
 		h.Phase, h.Counts, h.Slot, h.Inherited, h.Carried = Waiting, false, h.Slot && h.Carried, h.Carried, false
-	case h.Phase == SelectedForRollback && a.Refused:
-		h.Phase, h.Left = Stuck, a.Left
-	case h.Phase == SelectedForRollback && (a.Back != 0 || a.Verb == Undo):
-		// Touched means that another writer changed the hive's agents. The rollback has left that
-		// writer's values in place and reverted the rest, so the hive need not be skipped any longer.
-		if h.Partial = a.Partial; h.Left == Touched {
+	case h.Phase == SelectedForRollback && result.Refused:
+		h.Phase, h.Left = Stuck, result.Left
+	case h.Phase == SelectedForRollback && (result.Back != 0 || result.Verb == Undo):
+		// The rollback has left the other writer's values in place and reverted the rest, so the hive
+		// need not be skipped any longer.
+		if h.Partial = result.Partial; h.Left == Touched {
 			h.Left = ""
 		}
-		h.markWritten(RolledBack, a.Back, l.Driven)
+		h.markWritten(RolledBack, result.Back, p.Driven)
 	}
 }
 
-// Read updates answer a with one entry of a hive's history. It recognizes the rollout's own change
-// (ForthID) and rollback (BackID) by their request IDs. Other entries make the rollout skip the
-// hive if they removed the hive (Removed), cannot be decoded (Unreadable), or changed one of the
-// plan's agents (Touched).
+// Read updates result a with one entry of a hive's history. It recognizes the rollout's own change and
+// rollback by their request IDs. Other entries make the rollout skip the hive if they removed the hive
+// (Removed), cannot be decoded (Unreadable), or changed one of the plan's agents (Touched).
 func (r *Record) Read(a *Result, line wire.HistoryLine) {
 	a.At = max(a.At, line.Revision)
 	switch {

@@ -11,66 +11,66 @@ import (
 
 // rollBack advances a rollback as far as it can go now. It returns a description of what the rollback
 // then waits for, or "" if it has ended or halted. waited is as for [Pass.rollForward].
-func (l *Pass) rollBack(waited Millis) (waitingFor string) {
-	g := l.classify()
-	if l.isRolledBack(g) {
-		l.endRollback()
+func (p *Pass) rollBack(waited Millis) (waitingFor string) {
+	g := p.classify()
+	if p.isRolledBack(g) {
+		p.endRollback()
 		return ""
 	}
-	l.selectHives(g, g.waiting)
+	p.selectHives(g, g.waiting)
 	ahead, cause := slices.Concat(g.ahead[:]...), ""
 	switch {
 	case len(g.writing)+len(g.awaited) > 0:
-		return l.describeWait(g)
+		return p.describeWait(g)
 	case len(g.failed) > 0:
-		cause = fmt.Sprintf("%s did not recover within %s", l.listNames(g.failed), l.Plan.Deadline) + l.describeFirst(g.failed)
-	case len(g.spared) > 0 && (waited >= l.Plan.Deadline || len(g.unproven) == 0 && !l.Hives[g.spared[0]].Unwell):
+		cause = fmt.Sprintf("%s did not recover within %s", p.listNames(g.failed), p.Plan.Deadline) + p.describeFirst(g.failed)
+	case len(g.spared) > 0 && (waited >= p.Plan.Deadline || len(g.unproven) == 0 && !p.Hives[g.spared[0]].Unwell):
 		cause = "the previous version serves nowhere, so no further instance is stopped for it"
 	case len(g.spared) > 0:
-		l.Lonely = waited
-		return "the previous version to serve somewhere, before it replaces the instance on " + l.listNames(g.spared)
-	case g.proven || l.Doubt > 0 || len(ahead) > len(g.ahead[rankSilent]):
-		return "current reports and declarations of " + l.listNames(slices.Concat(ahead, g.unproven))
-	case waited < l.Plan.Deadline:
-		l.Lonely = waited
+		p.Lonely = waited
+		return "the previous version to serve somewhere, before it replaces the instance on " + p.listNames(g.spared)
+	case g.proven || p.Doubt > 0 || len(ahead) > len(g.ahead[rankSilent]):
+		return "current reports and declarations of " + p.listNames(slices.Concat(ahead, g.unproven))
+	case waited < p.Plan.Deadline:
+		p.Lonely = waited
 		return "a hive to be healthy with the previous version"
 	default:
-		cause = fmt.Sprintf("no hive was healthy with the previous version within %s", l.Plan.Deadline) + l.describeFirst(slices.Concat(g.unproven, ahead))
+		cause = fmt.Sprintf("no hive was healthy with the previous version within %s", p.Plan.Deadline) + p.describeFirst(slices.Concat(g.unproven, ahead))
 	}
-	if l.State, l.RollbackFailure = wire.RolloutHalted, "the rollback failed: "+cause; len(ahead) > 0 {
-		l.RollbackFailure = fmt.Sprintf("the rollback halted, and left the change on %s: %s", l.listNames(ahead), cause)
+	if p.State, p.RollbackFailure = wire.RolloutHalted, "the rollback failed: "+cause; len(ahead) > 0 {
+		p.RollbackFailure = fmt.Sprintf("the rollback halted, and left the change on %s: %s", p.listNames(ahead), cause)
 	}
 	return ""
 }
 
 // describeFirst returns the problem of the first of the given hives, as a suffix for a message.
-func (l *Pass) describeFirst(hives []int) string {
-	if problem := l.observation(hives[0]).problem(); problem != "" {
-		return " (on " + l.Hives[hives[0]].Name + ", " + problem + ")"
+func (p *Pass) describeFirst(hives []int) string {
+	if problem := p.observation(hives[0]).problem(); problem != "" {
+		return " (on " + p.Hives[hives[0]].Name + ", " + problem + ")"
 	}
 	return ""
 }
 
 // isRolledBack reports whether the rollback has nothing left to write, and has evidence that it has
 // worked. A hive that another rollout has broken, and that this one has not written, is not its concern.
-func (l *Pass) isRolledBack(g *hiveGroups) bool {
+func (p *Pass) isRolledBack(g *hiveGroups) bool {
 	return g.waiting == 0 && (g.proven || len(g.unproven) == 0) &&
-		!slices.ContainsFunc(l.Hives, func(h Hive) bool { return h.writePending() || h.Phase == RolledBack && h.usesBudget() })
+		!slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.writePending() || h.Phase == RolledBack && h.usesBudget() })
 }
 
 // endRollbackIfRecovered ends a rollback that had written every hive before it halted, once they are
 // healthy after all.
-func (l *Pass) endRollbackIfRecovered() {
-	if l.isRolledBack(l.classify()) {
-		l.endRollback()
+func (p *Pass) endRollbackIfRecovered() {
+	if p.isRolledBack(p.classify()) {
+		p.endRollback()
 	}
 }
 
 // endRollback moves the rollout to the state "returned", and names the hives that are not as they were.
-func (l *Pass) endRollback() {
+func (p *Pass) endRollback() {
 	var skipped, stuck, silent []int
-	for i := range l.Hives {
-		switch h := &l.Hives[i]; {
+	for i := range p.Hives {
+		switch h := &p.Hives[i]; {
 		case h.Partial, h.Phase == Stuck && h.Left == Touched: // another writer changed some or all of its agents
 			skipped = append(skipped, i)
 		case h.Phase == Stuck:
@@ -79,10 +79,10 @@ func (l *Pass) endRollback() {
 			silent = append(silent, i)
 		}
 	}
-	l.State, l.RollbackFailure = wire.RolloutReturned, ""
+	p.State, p.RollbackFailure = wire.RolloutReturned, ""
 	note := func(format string, hives []int) {
 		if len(hives) > 0 {
-			l.Message = joinMessages(l.Message, fmt.Sprintf(format, l.listNames(hives)))
+			p.Message = joinMessages(p.Message, fmt.Sprintf(format, p.listNames(hives)))
 		}
 	}
 	note("skipped agents on %s because they were changed after the rollout", skipped)
@@ -90,8 +90,8 @@ func (l *Pass) endRollback() {
 	note("skipped silent hives: %s", silent)
 }
 
-// Revertible returns the agents (workloads) to roll back on a hive: those that the plan does not
-// destroy and that no later rollout has taken over.
+// Revertible returns the agents to roll back on a hive: those that the plan does not destroy and
+// that no later rollout has taken over.
 func (p *Plan) Revertible(h *Hive) []string {
 	var agents []string
 	for i, name := range p.agentNames() {
@@ -102,8 +102,8 @@ func (p *Plan) Revertible(h *Hive) []string {
 	return agents
 }
 
-// Revert builds the request that rolls back the named agents in one hive's declaration (desired
-// state). It includes only agents whose current value is still the one that the rollout wrote.
+// Revert builds the request that rolls back the named agents in one hive's declaration. It includes
+// only agents whose current value is still the one that the rollout wrote.
 //
 // written holds each agent's value before (From) and after (To) the rollout's write, from the
 // declaration's history. current holds the agents as they are declared now. skipped reports whether

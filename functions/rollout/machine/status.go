@@ -10,9 +10,8 @@ import (
 	"muster/wire"
 )
 
-// Tally is the summary of the hives (managed hosts) of a rollout, a staged change to their agents
-// (workloads), as of the last reconcile pass. It is stored in the rollout's record, so that a
-// status request does not have to read the hives.
+// Tally is the summary of a rollout's hives as of the last reconcile pass. It is stored in the
+// rollout's record, so that a status request does not have to read the hives.
 type Tally struct {
 	wire.RolloutCounts
 	Seen       bool               `json:"seen,omitzero"`        // at least one pass has been saved
@@ -42,29 +41,29 @@ func (t *Tally) clearFailures() {
 // maxWorst is the maximum number of hives that a status lists.
 const maxWorst = 20
 
-// summarize computes the Tally of the reconcile pass l. Each hive is in at most one of the
-// categories skipped ("left_alone"), failed, done, out of sync ("off") and silent (no recent
-// report). Hives that were fully rolled back are also counted in Back.
-func (l *Pass) summarize(waitingFor string) Tally {
-	t := Tally{Seen: true, WaitingFor: waitingFor, Said: l.lastErrors()}
+// summarize computes the Tally of the pass. Each hive is in at most one of the categories skipped
+// ("left_alone"), failed, done, out of sync ("off") and silent. Hives that were fully rolled back
+// are also counted in Back.
+func (p *Pass) summarize(waitingFor string) Tally {
+	t := Tally{Seen: true, WaitingFor: waitingFor, Said: p.lastErrors()}
 	var failed, outOfSync, silent, skipped []wire.RolloutHive
-	for i := range l.Hives {
-		h, s := &l.Hives[i], l.observation(i) // the hive's stored progress, and what this pass observed
+	for i := range p.Hives {
+		h, obs := &p.Hives[i], p.observation(i)
 		add := func(count *int, list *[]wire.RolloutHive, category string) {
 			if *count++; len(*list) < maxWorst {
-				*list = append(*list, wire.RolloutHive{Hive: h.Name, Why: category, Error: l.describeProblem(h, s, t.Said[h.Name])})
+				*list = append(*list, wire.RolloutHive{Hive: h.Name, Why: category, Error: p.describeProblem(h, obs, t.Said[h.Name])})
 			}
 		}
 		switch {
-		case h.Left != "" || h.Partial: // skipped entirely (Left is the reason), or partly in a rollback
+		case h.Left != "" || h.Partial: // skipped entirely, or partly in a rollback
 			add(&t.LeftAlone, &skipped, "left_alone")
 		case h.Failed:
 			add(&t.Failed, &failed, "failed")
-		case h.healthyWithChange() && s.Has: // s.Has: the hive's desired state still contains the change
+		case h.healthyWithChange() && obs.Has:
 			t.Done++
-		case s.Condition == OutOfSync:
+		case obs.Condition == OutOfSync:
 			add(&t.Off, &outOfSync, "off")
-		case s.Condition == Silent:
+		case obs.Condition == Silent:
 			add(&t.Silent, &silent, "silent")
 		}
 		if h.Phase == RolledBack && h.Left == "" && !h.Partial {
@@ -77,34 +76,33 @@ func (l *Pass) summarize(waitingFor string) Tally {
 	return t
 }
 
-// lastErrors computes [Tally.Said]. It covers hives that are unhealthy after this rollout's change
-// or an earlier rollout's (Inherited) and count against the limit on unhealthy hives (usesBudget).
-// It also keeps the entries of hives that have failed.
-func (l *Pass) lastErrors() map[string]string {
+// lastErrors computes [Tally.Said]. It covers hives that are unhealthy after this rollout's change or an
+// earlier rollout's, and use the failure budget. It also keeps the entries of hives that have failed.
+func (p *Pass) lastErrors() map[string]string {
 	errs := map[string]string{}
-	for i := 0; i < len(l.Hives) && len(errs) < maxWorst; i++ {
-		h, s := &l.Hives[i], l.observation(i)
+	for i := 0; i < len(p.Hives) && len(errs) < maxWorst; i++ {
+		h, obs := &p.Hives[i], p.observation(i)
 		switch unhealthy := (h.Phase == Changed || h.Inherited) && h.usesBudget(); {
-		case unhealthy && s.Condition == OutOfSync && s.Error != "":
-			errs[h.Name] = s.problem()
-		case (unhealthy || h.Failed) && l.Tally.Said[h.Name] != "":
-			errs[h.Name] = l.Tally.Said[h.Name]
+		case unhealthy && obs.Condition == OutOfSync && obs.Error != "":
+			errs[h.Name] = obs.problem()
+		case (unhealthy || h.Failed) && p.Tally.Said[h.Name] != "":
+			errs[h.Name] = p.Tally.Said[h.Name]
 		}
 	}
 	return errs
 }
 
-// describeProblem returns the error text for a hive in the status. s is the pass's observation of
+// describeProblem returns the error text for a hive in the status. obs is the pass's observation of
 // the hive, and lastError is its entry in [Tally.Said]. The cause of a failure stays visible after
 // the hive has recovered or been rolled back.
-func (l *Pass) describeProblem(h *Hive, s Observation, lastError string) string {
+func (p *Pass) describeProblem(h *Hive, obs Observation, lastError string) string {
 	switch {
 	case h.Partial:
 		return "rolled back, except for agents that were changed after the rollout"
-	case h.Failed && s.Condition == InSync, h.Failed && h.Phase != Changed && !h.Inherited:
-		lastError = cmp.Or(lastError, "no report shows that the hive stayed in sync for "+l.Plan.HealthyFor.String())
+	case h.Failed && obs.Condition == InSync, h.Failed && h.Phase != Changed && !h.Inherited:
+		lastError = cmp.Or(lastError, "no report shows that the hive stayed in sync for "+p.Plan.HealthyFor.String())
 	}
-	return cmp.Or(h.skipMessage(), lastError, s.problem())
+	return cmp.Or(h.skipMessage(), lastError, obs.problem())
 }
 
 // skipMessage explains why the hive is skipped. It returns "" if the hive is not skipped.
@@ -112,7 +110,7 @@ func (h *Hive) skipMessage() string {
 	switch {
 	case h.Left == Unsupported:
 		return "upgrade this hive: the config needs " + agentconfig.Describe(strings.Split(h.Needs, ","))
-	case h.Left == Touched && h.IsSuperseded(): // Touched: another writer changed the agents
+	case h.Left == Touched && h.IsSuperseded():
 		return "a later rollout has taken over these agents"
 	}
 	return skipMessages[h.Left]

@@ -19,7 +19,7 @@ import (
 
 var update = flag.Bool("update-stories", false, "rewrite testdata/*.txt with the actual results")
 
-// behaviors are the ways in which a simulated hive (a managed host) can act.
+// behaviors are the ways in which a simulated hive can act.
 var behaviors = []string{
 	"good", "off", "silent", // always in sync, out of sync, or without reports
 	"breaks",   // out of sync while it has the change

@@ -11,7 +11,7 @@ import (
 const second Millis = 1000
 
 // world simulates everything around the state machine: the stored rollout, the declare function,
-// and the true state of each hive (a managed host).
+// and the true state of each hive.
 type world struct {
 	Record
 	hives    []Hive // the rollout's stored progress for each hive
@@ -21,7 +21,7 @@ type world struct {
 	violated string // the first invariant that was violated
 }
 
-// host is the true state of one hive and of its declaration (desired state).
+// host is the true state of one hive and of its declaration.
 type host struct {
 	revision               uint64
 	changeRev, rollbackRev uint64 // revisions of the rollout's change and rollback; 0 for none
@@ -30,7 +30,7 @@ type host struct {
 	delayed                bool   // a request for the change is delayed in the network
 
 	condition  Condition
-	downFor    Millis // as in a Sight
+	downFor    Millis // as in an Observation
 	stopped    bool   // a rollout has stopped its serving instance, which has not served since
 	since      Millis // when the hive entered that condition
 	healthy    bool
@@ -149,9 +149,9 @@ type passFault int
 
 const (
 	noFault         passFault = iota
-	crashed                   // the orders are executed, but nothing is saved
-	repliesLost               // the orders are executed, but no reply arrives
-	requestsDelayed           // the orders are not executed now; changes may arrive later
+	crashed                   // the requests are executed, but nothing is saved
+	repliesLost               // the requests are executed, but no reply arrives
+	requestsDelayed           // the requests are not executed now; changes may arrive later
 )
 
 // reconcile runs one pass as the driver would, and checks the invariants.
@@ -159,28 +159,28 @@ func (w *world) reconcile(f passFault) {
 	if w.Ended() {
 		return
 	}
-	l := Pass{Record: w.Record, Hives: slices.Clone(w.hives), Sights: w.observations(), Now: w.now}
-	var answers []Result
-	for _, o := range l.Requests() {
-		w.checkOrder(o)
+	pass := Pass{Record: w.Record, Hives: slices.Clone(w.hives), Sights: w.observations(), Now: w.now}
+	var results []Result
+	for _, o := range pass.Requests() {
+		w.checkRequest(o)
 		if f == requestsDelayed {
 			w.hosts[o.Hive].delayed = w.hosts[o.Hive].delayed || o.Verb == Write
 		} else if a := w.execute(o); f == noFault {
-			answers = append(answers, a)
+			results = append(results, a)
 		}
 	}
 	if f == crashed {
 		return
 	}
-	l.Sights = w.observations()
-	l.Advance(answers)
-	w.checkPass(&l)
-	if !slices.Equal(l.Hives, w.hives) || l.NeedsSave(&w.Record) {
-		w.Record, w.hives = l.Record, l.Hives
+	pass.Sights = w.observations()
+	pass.Advance(results)
+	w.checkPass(&pass)
+	if !slices.Equal(pass.Hives, w.hives) || pass.NeedsSave(&w.Record) {
+		w.Record, w.hives = pass.Record, pass.Hives
 	}
 }
 
-// execute simulates the declare function's handling of an order.
+// execute simulates the declare function's handling of a request.
 func (w *world) execute(o Request) Result {
 	h, a := &w.hosts[o.Hive], Result{Order: o}
 	switch o.Verb {

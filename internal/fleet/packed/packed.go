@@ -1,4 +1,4 @@
-// Package packed stores the agents (workloads) of one hive (a managed host) in a single string.
+// Package packed stores the agents of one hive in a single string.
 //
 // The fleet index, rollouts and apps each cache the declaration and the report of every hive, and there
 // may be hundreds of thousands of hives.
@@ -19,10 +19,10 @@ import (
 
 // Declared is one agent of a hive's declaration.
 type Declared struct {
-	Name           string
-	fleet.Declared        // State, ConfigHash and Replaces (the last revision that declared a destroyed agent of this name)
-	CanonicalHash  string // hash of the config with sorted keys; "" if that equals ConfigHash
-	Needs          string // hive features that the config requires, separated by spaces
+	Name string
+	fleet.Declared
+	CanonicalHash string // hash of the config with sorted keys; "" if that equals ConfigHash
+	Needs         string // hive features that the config requires, separated by spaces
 }
 
 // Reported is one agent of a hive's report.

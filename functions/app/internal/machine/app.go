@@ -1,5 +1,4 @@
-// Package machine decides everything about an app: one agent (workload) that runs on every hive
-// (managed host) with certain labels. It is deterministic and does no I/O.
+// Package machine makes all decisions about an app. It is deterministic and does no I/O.
 //
 // [App] is the stored record, and requests.go has the changes that users can make to it. [Decide]
 // compares the record with the hives and with the app's rollouts. It either advances the record or

@@ -95,7 +95,7 @@ func TestFailedVersion(t *testing.T) {
 	}
 }
 
-func TestFailureAfterSupersedingReturnsToTheGoodVersion(t *testing.T) {
+func TestFailureAfterSupersedingRollsBackToTheGoodVersion(t *testing.T) {
 	s := running(t, "web", "web", "web")
 	s.must(s.apply(definition("b", "web", "rollback")))
 	s.stepUntil("b b a")

@@ -128,8 +128,8 @@ func (a *App) withSecretsInService(config wire.Config) wire.Config {
 // file of the config is no longer stored.
 type Prepare func(wire.Config) (wire.Config, error)
 
-// RollBack returns the app to a good version. While a rollback is under way, it does nothing unless the
-// request names a target or secrets that differ.
+// RollBack reverts the app to a good version. While a rollback is under way, it does nothing unless
+// the request names a target or secrets that differ.
 func (a *App) RollBack(r wire.AppRollback, prepare Prepare, c Caller) error {
 	switch {
 	case a.Good == nil && r.To != 0:

@@ -1,7 +1,6 @@
-// Package diagnosis interprets the report (observed state) of a hive (managed host) for the
-// declare.status and declare.fleet ops, so that both give the same explanations. It determines
-// which agents (workloads) may be running, and whether an agent fails because the hive's Muster
-// release is too old for the agent's config. Start with [Release.AgentError].
+// Package diagnosis interprets a hive's report for the declare.status and declare.fleet ops, so that
+// both give the same explanations. It determines which agents may be running, and whether an agent fails
+// because the hive's Muster release is too old for the agent's config. Start with [Release.AgentError].
 package diagnosis
 
 import (
@@ -47,18 +46,16 @@ func ReleaseOf(report *wire.Report) Release {
 
 // AgentError returns the error to display for an agent: the reported error, with advice to upgrade
 // if the hive is too old for the declared config. want is the agent's entry in the hive's
-// declaration (desired state), got is its entry in the report, and h holds the hive-wide fields of
-// both. needs is the result of [Needs] for the declared config.
+// declaration, got is its entry in the report, and h holds the hive-wide fields of both. needs is
+// the result of [Needs] for the declared config.
 //
-// A missing feature is mentioned only if the agent reports an error, because the config may work
-// without the feature. That is the case on a hive that passes configs to a user-supplied command
-// instead of its built-in supervisor (the runner).
+// A missing feature is mentioned only if the agent reports an error, because the config may work without
+// the feature. That is the case on a hive that passes configs to a hook instead of the runner.
 func (r Release) AgentError(h fleet.Hive, want fleet.Declared, got fleet.Reported, needs string) string {
 	h.Age = 0 // treat the report as fresh, so that a stale report gets the same advice
 	switch {
 	case h.Follows != h.Revision: // the report is for a different revision of the declaration
 		return got.Error
-	// h.Agent returns why the agent is out of sync
 	case r.ignoresConfigs && got.ConfigHash == "" && h.Agent(want, got) == fleet.WrongConfig:
 		return "upgrade this hive: its release does not support configs"
 	case got.Error == "" || want.State == wire.Destroyed:

@@ -65,8 +65,8 @@ type Bar struct {
 	Grade       spec.Grade
 }
 
-// ratioBar returns a bar for a part of an object with the given grade. A full bar is good news,
-// whatever else is wrong with the object.
+// ratioBar returns a bar for a part of an object with the given grade. A full bar is graded
+// healthy, whatever else is wrong with the object.
 func ratioBar(label string, done, total int, object spec.Grade) Bar {
 	switch {
 	case total > 0 && done >= total:
