@@ -22,10 +22,12 @@ import (
 //go:embed internal/ctxtime/*[^t].go
 //go:embed internal/custom/*[^t].go
 //go:embed internal/dial/*[^t].go
+//go:embed internal/fleet/*[^t].go
 //go:embed internal/gctune/*[^t].go
 //go:embed internal/health/*[^t].go internal/health/*[^s]t.go
 //go:embed internal/network/*[^t].go
 //go:embed internal/parallel/*[^t].go
+//go:embed internal/rawjson/*[^t].go
 //go:embed internal/release/*[^t].go
 //go:embed internal/resend/*[^t].go
 //go:embed internal/reserve/*[^t].go
