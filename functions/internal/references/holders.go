@@ -28,12 +28,22 @@ func HolderUses() []spec.Use {
 // Scan reads every app, rollout and declaration. It fails if any of them is unreadable, because that
 // record might refer to anything. A reference moves from an app to a rollout to a declaration, so
 // reading them in that order misses none.
+//
+// A hive ignores an agent's entry whose state it does not know, and keeps running an earlier one. Such an
+// entry therefore keeps all that the hive's history refers to.
 func (h Holders) Scan(ctx context.Context) (InUse, error) {
-	used := InUse{}
+	used, uncertain := InUse{}, map[string]reportedConfigs{}
+	addDeclaration := func(u InUse, r wire.Revision) error {
+		complete, err := u.addDeclaration(r)
+		if !complete {
+			uncertain[r.Key] = reportedConfigs{Everything: "whose declaration has an unreadable agent"}
+		}
+		return err
+	}
 	for _, bucket := range []struct {
 		log store.Log
 		add func(InUse, wire.Revision) error
-	}{{h.Apps, InUse.addApp}, {h.Rollouts, InUse.addRollout}, {h.Declarations, InUse.addDeclaration}} {
+	}{{h.Apps, InUse.addApp}, {h.Rollouts, InUse.addRollout}, {h.Declarations, addDeclaration}} {
 		var corrupt error
 		err := index.New(bucket.log, func(r wire.Revision) {
 			if r.Absent() || !wire.ValidName(r.Key) {
@@ -48,6 +58,9 @@ func (h Holders) Scan(ctx context.Context) (InUse, error) {
 		} else if corrupt != nil {
 			return nil, corrupt
 		}
+	}
+	if err := h.searchHistories(ctx, uncertain, used); err != nil {
+		return nil, err
 	}
 	return used, nil
 }
@@ -93,20 +106,20 @@ func agentsOf(r wire.Revision) ([]fleet.Agent, error) {
 	return d.Agents, err
 }
 
-func (u InUse) addDeclaration(r wire.Revision) error {
+// addDeclaration reports whether it could read every agent.
+func (u InUse) addDeclaration(r wire.Revision) (complete bool, err error) {
 	agents, err := agentsOf(r)
+	complete = true
 	for _, a := range agents {
-		switch {
-		case a.State == "": // its hive keeps running an earlier entry
-			return fmt.Errorf("agent %.64q is unreadable", a.Name)
+		switch complete = complete && a.State != ""; {
 		case a.State == wire.Destroyed || !agentconfig.MayRefer(wire.Config(a.Raw)):
 		case !jsontext.Value(a.Raw).IsValid(): // a duplicate field can hide a reference
-			return fmt.Errorf("agent %.64q has a duplicate field", a.Name)
+			return false, fmt.Errorf("agent %.64q has a duplicate field", a.Name)
 		default:
 			u.addAgent(r.Key, a.Name, a.Config(), "until it is destroyed or gets another config")
 		}
 	}
-	return err
+	return complete, err
 }
 
 // Unused files and secret versions are collected after Retention. Every replica checks for them once

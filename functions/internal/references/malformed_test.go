@@ -1,6 +1,7 @@
 package references
 
 import (
+	"strings"
 	"testing"
 
 	"muster/internal/testing/malformed"
@@ -17,7 +18,8 @@ func TestMalformedDeclarations_GrantAndReleaseNothing(t *testing.T) {
 	for record, want := range malformed.Declarations(usingDB("a")) {
 		declarations, isUp := store.NewMemory(wire.BucketWanted), want == malformed.Up
 		declarations.Put("h", []byte(record))
-		if used, err := holdersOf(declarations, nil).Scan(t.Context()); (err == nil) != isUp || isUp && used.Holder(key) == "" {
+		used, err := holdersOf(declarations, nil).Scan(t.Context())
+		if isUp && err != nil || want == malformed.UnreadableRecord && err == nil || err == nil && strings.Contains(record, usingDB("a")) && used.Holder(key) == "" {
 			t.Errorf("%s: %v, %v", record, used, err)
 		}
 		if err := CheckDeclared(t.Context(), declarations, "h", key); (err == nil) != isUp {
@@ -26,9 +28,21 @@ func TestMalformedDeclarations_GrantAndReleaseNothing(t *testing.T) {
 	}
 }
 
+func TestScan_KeepsTheHistoryOfOnlyTheHiveWithAnUnreadableAgent(t *testing.T) {
+	declarations := store.NewMemory(wire.BucketWanted)
+	for hive, state := range map[string]string{"bad": "sideways", "good": "up"} {
+		declarations.Put(hive, []byte(`{"agents":{"web":{"state":"up","config":`+usingDB(hive)+`}}}`))
+		declarations.Put(hive, []byte(`{"agents":{"web":{"state":"`+state+`"}}}`))
+	}
+	used, err := holdersOf(declarations, nil).Scan(t.Context())
+	if err != nil || !strings.Contains(used.Holder(SecretKey("db", "bad")), "unreadable") || used.Holder(SecretKey("db", "good")) != "" {
+		t.Errorf("%v, %v", used, err)
+	}
+}
+
 func TestScan_FailsIfADuplicateFieldMayHideAReference(t *testing.T) {
 	record := `{"agents":{"web":{"state":"up","config":` + usingDB("a") + `,"config":{}}}}`
-	if err := (InUse{}).addDeclaration(wire.Revision{Key: "h", Revision: 1, Value: []byte(record)}); err == nil {
+	if _, err := (InUse{}).addDeclaration(wire.Revision{Key: "h", Revision: 1, Value: []byte(record)}); err == nil {
 		t.Error("the agent is taken to refer to nothing")
 	}
 }

@@ -29,6 +29,14 @@ func (h Holders) ScanForCollection(ctx context.Context) (InUse, error) {
 	if err := index.New(h.Declarations, func(r wire.Revision) { running[r.Key].find(r, used) }).Sync(ctx); err != nil {
 		return nil, err
 	}
+	if err := h.searchHistories(ctx, running, used); err != nil {
+		return nil, err
+	}
+	return used, nil
+}
+
+// searchHistories adds to used the configs that each hive may be running.
+func (h Holders) searchHistories(ctx context.Context, running map[string]reportedConfigs, used InUse) error {
 	for hive, configs := range running {
 		if len(configs) == 0 {
 			continue
@@ -38,14 +46,14 @@ func (h Holders) ScanForCollection(ctx context.Context) (InUse, error) {
 			r, retained, err = store.Before(ctx, h.Declarations, r)
 		}
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return used, nil
+	return nil
 }
 
-// reportedConfigs maps the agents of one hive to the hashes of their configs. It has the key
-// [Everything] if the report is unreadable, because the hive may then run any config in its history.
+// reportedConfigs maps the agents of one hive to the hashes of their configs. If the hive may be running
+// any config in its history, it maps [Everything] to the reason.
 type reportedConfigs map[string]string
 
 func configsOf(r wire.Revision) reportedConfigs {
@@ -54,7 +62,7 @@ func configsOf(r wire.Revision) reportedConfigs {
 	}
 	report, err := fleet.DecodeReport(r.Value)
 	if err != nil { // one hive must not be able to stop collection
-		return reportedConfigs{Everything: ""}
+		return reportedConfigs{Everything: "whose report is unreadable"}
 	}
 	configs := reportedConfigs{}
 	for name, a := range report.Agents {
@@ -69,13 +77,13 @@ func configsOf(r wire.Revision) reportedConfigs {
 // none is left.
 func (c reportedConfigs) find(r wire.Revision, used InUse) (done bool) {
 	agents, _ := agentsOf(r) // an unreadable revision was not applied
-	_, isUnknown := c[Everything]
+	reason, isUnknown := c[Everything]
 	for _, a := range agents {
 		if hash, ok := c[a.Name]; ok && a.Config().Hash() == hash {
 			used.addAgent(r.Key, a.Name, a.Config(), "which still runs it")
 			delete(c, a.Name)
 		} else if isUnknown {
-			used.addAgent(r.Key, a.Name, a.Config(), "whose report is unreadable")
+			used.addAgent(r.Key, a.Name, a.Config(), reason)
 		}
 	}
 	return len(c) == 0
