@@ -48,6 +48,7 @@ type hive struct {
 
 	labels         map[string]string // nil if they are missing or unreadable
 	labelsRevision uint64
+	labelsCorrupt  bool
 
 	report *report // nil if there is none
 }
@@ -171,9 +172,12 @@ func (f *fleetCache) describe(raw []byte) *describedConfig {
 }
 
 func setLabels(h *hive, r wire.Revision) {
-	h.labels, h.labelsRevision = nil, 0
-	if record, err := fleet.DecodeLabels(r.Value); !r.Absent() && err == nil {
-		h.labels, h.labelsRevision = record.Labels, r.Revision
+	if h.labels, h.labelsRevision, h.labelsCorrupt = nil, 0, false; r.Absent() {
+		return
+	}
+	record, err := fleet.DecodeLabels(r.Value)
+	if h.labelsRevision, h.labelsCorrupt = r.Revision, err != nil; err == nil {
+		h.labels = record.Labels
 	}
 }
 
@@ -217,7 +221,7 @@ func shorten(text string) string {
 	return strings.ToValidUTF8(text[:maxErrorLen], "") + "…"
 }
 
-// observe returns the hives that the selector matches or that have the app's agent. A hive counts as
+// observe returns the hives that the selector may match or that have the app's agent. A hive counts as
 // silent until it has reported since the latest restore.
 func (f *fleetCache) observe(app string, selector machine.Selector, rollouts map[string]wire.RolloutStatus, latest restore, now time.Time) machine.Observation {
 	f.mu.Lock()
@@ -227,15 +231,15 @@ func (f *fleetCache) observe(app string, selector machine.Selector, rollouts map
 	}
 	o := machine.Observation{Name: app, Rollouts: rollouts, LatestRestore: latest.id, Now: now}
 	for _, h := range f.sorted {
-		labels := h.labels
+		labels, labelsCorrupt := h.labels, h.labelsCorrupt
 		if h.labelsRevision <= h.removedLabels {
-			labels = nil
+			labels, labelsCorrupt = nil, false
 		}
 		agent, at := h.agents.Find(app)
-		if at < 0 && !h.unreadable && !selector.Matches(labels) {
+		if at < 0 && !h.unreadable && !labelsCorrupt && !selector.Matches(labels) {
 			continue
 		}
-		observed := machine.Hive{Name: h.name, Labels: labels, Revision: h.revision, Unreadable: h.unreadable}
+		observed := machine.Hive{Name: h.name, Labels: labels, LabelsUnreadable: labelsCorrupt, Revision: h.revision, Unreadable: h.unreadable}
 		if at >= 0 {
 			observed.State, observed.Config, observed.Unreadable = agent.State, h.entries[at].config.Config, agent.State == ""
 			observed.DeclaredFor = now.Sub(time.Unix(0, h.entries[at].since))

@@ -1,6 +1,8 @@
 package app
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -55,6 +57,26 @@ func TestMalformedReports_AreUnhealthyAndDelayARemoval(t *testing.T) {
 		a, o := observeWeb(stopped, record)
 		if a.Removed = true; machine.Decide(a, o).Delete {
 			t.Errorf("%s confirms that the agent has stopped", record)
+		}
+	}
+}
+
+func TestUnreadableLabels_AreReportedAndDelayAPrune(t *testing.T) {
+	for labels, unreadable := range map[string]bool{`{"labels":7}`: true, `null`: true, `{"labels":{"role":"db"}}`: false} {
+		f, now := &fleetCache{hives: map[string]*hive{}}, time.Now()
+		f.updater(setLabels)(wire.Revision{Key: "h2", Revision: 1, Time: now, Value: []byte(labels)})
+		a, _ := observeWeb(`{}`, `{}`)
+		o := f.observe("web", a.Select, nil, restore{}, now)
+		o.Hives = slices.Insert(o.Hives, 0, machine.Hive{Name: "h1", Labels: a.Select, State: wire.Up, Sync: fleet.InSync, InSyncFor: time.Hour})
+		if s := machine.Status(a, o); (s.Counts[wire.AppHiveUnselected] == 1) != unreadable {
+			t.Errorf("%s: %+v", labels, s.Agents)
+		}
+		a.Former, a.Prune = []machine.Selector{{"role": "old"}}, true
+		if s := machine.Status(a, o); strings.Contains(s.Message, "labels of h2") != unreadable {
+			t.Errorf("%s: %s", labels, s.Message)
+		}
+		if d := machine.Decide(a, o); (d.Save != nil && strings.Contains(string(d.Save.Encode()), "hives pruned")) == unreadable {
+			t.Errorf("%s: %+v", labels, d.Save)
 		}
 	}
 }

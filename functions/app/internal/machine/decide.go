@@ -150,6 +150,9 @@ func (p *pass) settle() {
 // pruneBlocker returns what a prune is waiting for, or "" if every selected hive that should run the
 // app has been healthy for long enough.
 func (p *pass) pruneBlocker() string {
+	if h := p.maybeSelected(); h != nil {
+		return h.Name
+	}
 	blocker := "a selected hive"
 	for _, h := range p.selected {
 		switch {
@@ -160,6 +163,14 @@ func (p *pass) pruneBlocker() string {
 		}
 	}
 	return blocker
+}
+
+// maybeSelected returns the first hive whose labels are unreadable, or nil.
+func (p *pass) maybeSelected() *Hive {
+	if i := slices.IndexFunc(p.Hives, func(h Hive) bool { return h.LabelsUnreadable }); i >= 0 {
+		return &p.Hives[i]
+	}
+	return nil
 }
 
 // blocksRemoval reports whether the agent of a removed app may still be running on the hive.

@@ -51,7 +51,8 @@ func DescribeConfig(config wire.Config) (c Config) {
 type Hive struct {
 	Name string
 	// Labels is nil if the hive's labels are missing or unreadable, or date from before its removal.
-	Labels map[string]string
+	Labels           map[string]string
+	LabelsUnreadable bool // the selector may match
 
 	Revision    uint64        // of the declaration; 0 if the hive is not declared
 	DeclaredFor time.Duration // time since the agent's entry last changed

@@ -140,6 +140,8 @@ func (p *pass) outOfSyncState(h *Hive) string {
 
 func describeUnselected(h *Hive) (state, detail string) {
 	switch {
+	case h.LabelsUnreadable && !h.runs():
+		return wire.AppHiveUnselected, "its labels are unreadable, so it does not get the app"
 	case !h.Stamped || !h.runs():
 		return "", ""
 	case h.Labels == nil:
@@ -200,6 +202,8 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 		return wire.AppDegraded, faults
 	case counts[wire.AppHivePending] > 0:
 		return wire.AppUpdating, summarize(wire.AppHivePending)
+	case p.Prune && p.maybeSelected() != nil:
+		return wire.AppDegraded, "the prune is waiting: the labels of " + p.maybeSelected().Name + " are unreadable"
 	case p.Prune && counts[wire.AppHiveHealthy] > 0:
 		return wire.AppUpdating, "the prune is waiting for " + cmp.Or(p.pruneBlocker(), "the selected hives") + " to stay healthy"
 	case counts[wire.AppHiveHealthy] == 0:
