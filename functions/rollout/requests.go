@@ -6,7 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
 	"muster/functions/rollout/machine"
+	"muster/internal/fleet"
 	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -105,6 +109,21 @@ func codeOf(err error) wire.Code {
 	return wire.AsError(err).Code
 }
 
+// historyPage tolerates unreadable agents, which the history shows as they were stored.
+func (e *execution) historyPage(ctx context.Context, query wire.HistoryQuery) (page wire.History, err error) {
+	var reply wire.Raw
+	subject := wire.Subject(wire.Declare, "history", e.hive.Name)
+	if err = e.request(ctx, subject, query, &page); codeOf(err) == wire.Internal && e.request(ctx, subject, query, &reply) == nil {
+		page = wire.History{}
+		err = json.Unmarshal(reply, &page, jsontext.AllowDuplicateNames(true), json.WithUnmarshalers(json.UnmarshalFunc(func(raw []byte, a *wire.Agent) error {
+			decoded := fleet.DecodeAgent("", raw)
+			*a = wire.Agent{State: decoded.State, Config: decoded.Config()}
+			return nil
+		})))
+	}
+	return page, err
+}
+
 // readHistory reads the hive's history, newest first, back to revision e.At, and adds its findings
 // to the Result. Usually only one revision is new, so the first page is small. If the history has a
 // gap, the hive is skipped as Forgotten.
@@ -112,8 +131,8 @@ func (e *execution) readHistory(ctx context.Context) error {
 	alreadyRead := e.At
 	e.At = max(alreadyRead, e.observedRevision) // the history may omit revisions that changed no agent
 	for query := (wire.HistoryQuery{Limit: 2}); ; query.Limit = min(4*query.Limit, wire.HistoryMax) {
-		var page wire.History
-		if err := e.request(ctx, wire.Subject(wire.Declare, "history", e.hive.Name), query, &page); err != nil {
+		page, err := e.historyPage(ctx, query)
+		if err != nil {
 			if codeOf(err) == wire.HiveNotDeclared {
 				e.Left, err = machine.Removed, nil
 			}

@@ -32,9 +32,9 @@ func (e *execution) rollBack(ctx context.Context) error {
 			e.At = reply.Revision
 		}
 		return nil
-	case code == wire.Overtaken, code == wire.RequestIDReused:
-		// Either another writer has changed the agents (Overtaken), or a process of an older Muster
-		// release has already used the request ID to roll back some of them.
+	case code == wire.Overtaken, code == wire.RequestIDReused, code == wire.CorruptRecord:
+		// Another writer has changed the agents, or an older replica has used the request ID to roll back
+		// some of them, or a later revision is unreadable and may have been repaired.
 		return e.skipIfPermanent(e.rollBackByValue(ctx, agents))
 	default:
 		return e.skipIfPermanent(err)
@@ -90,8 +90,8 @@ func (e *execution) rollBackByValue(ctx context.Context, agents []string) error 
 // readChange returns, from the hive's history, the old and new values of the agents that the
 // rollout changed.
 func (e *execution) readChange(ctx context.Context) (map[string]wire.AgentChange, error) {
-	var page wire.History
-	if err := e.request(ctx, wire.Subject(wire.Declare, "history", e.hive.Name), wire.HistoryQuery{Before: e.hive.Made + 1, Limit: 1}, &page); err != nil {
+	page, err := e.historyPage(ctx, wire.HistoryQuery{Before: e.hive.Made + 1, Limit: 1})
+	if err != nil {
 		return nil, err
 	}
 	if len(page.Changes) == 0 || page.Changes[0].Revision != e.hive.Made || page.Changes[0].Error != "" {

@@ -68,7 +68,7 @@ func (p *Pass) classify() *hiveGroups {
 		h, idle := &p.Hives[i], anyRunning && p.Sights[i].Idle
 		waiting, arrived, inFlight := h.queued(), h.Phase == Changed || h.Phase == AlreadyChanged, p.writeUnconfirmed(i)
 		if p.isReverting() {
-			waiting, arrived, inFlight = h.Phase == Changed, h.Phase == RolledBack || h.Phase == Waiting, inFlight || h.Phase == Selected
+			waiting, arrived, inFlight = h.Phase == Changed && !p.awaitsRepair(i), h.Phase == RolledBack || h.Phase == Waiting, inFlight || h.Phase == Selected
 		}
 		ahead := waiting || h.writePending() && !inFlight
 		if h.usesBudget() && !(ahead && p.needsSlot(i)) {

@@ -7,6 +7,8 @@ import (
 	"time"
 	"unique"
 
+	"github.com/go-json-experiment/json/jsontext"
+
 	"muster/internal/agentconfig"
 	"muster/internal/fleet"
 	"muster/internal/fleet/packed"
@@ -48,11 +50,19 @@ func DecodeAgents(value []byte) (map[string]wire.Agent, error) {
 func agentsOf(d fleet.Declaration) map[string]wire.Agent {
 	agents := make(map[string]wire.Agent, len(d.Agents))
 	for _, a := range d.Agents {
-		if agents[a.Name] = (wire.Agent{}); a.State != "" {
-			agents[a.Name] = wire.Agent{State: a.State, Config: a.Config()}
+		agent := wire.Agent{State: a.State, Config: a.Config()}
+		if isUnreadable(&agent) {
+			agent = wire.Agent{}
 		}
+		agents[a.Name] = agent
 	}
 	return agents
+}
+
+// isUnreadable is false for an absent agent. It is true for a config with a duplicate field, which no
+// request could restore.
+func isUnreadable(a *wire.Agent) bool {
+	return a != nil && (!a.State.Valid() || a.Config != "" && !jsontext.Value(a.Config).IsValid())
 }
 
 // packDeclared builds the cached form of agents, which are those of d, possibly with changes.

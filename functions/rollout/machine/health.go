@@ -38,6 +38,14 @@ func (p *Pass) writeUnconfirmed(i int) bool {
 	return h.writePending() && !p.declarationBehind(i) && obs.Has == (h.Phase == Selected)
 }
 
+// awaitsRepair reports whether the declaration of hive i became unreadable after the rollout wrote it,
+// and before the hive was healthy. The hive keeps running what was written, so it is not skipped: it
+// keeps its slot, and fails at its deadline.
+func (p *Pass) awaitsRepair(i int) bool {
+	h := &p.Hives[i]
+	return p.Sights[i].Barred == Unreadable && (h.Phase == Changed || h.Phase == RolledBack) && h.usesBudget()
+}
+
 // updateHealth updates the health of hive i, and marks the hive if it has missed its deadline.
 // previousPass is the time of the last saved pass.
 func (p *Pass) updateHealth(i int, previousPass Millis) {
@@ -57,7 +65,7 @@ func (p *Pass) updateHealth(i int, previousPass Millis) {
 	h.Slot = h.Slot && (h.writePending() || h.Unwell && (h.Counts || h.Inherited || h.Made != 0 && !servesAgain))
 	switch {
 	// A hive that was healthy with the change and has broken since must not block the rollback.
-	case p.isReverting() && h.Phase == Changed:
+	case p.isReverting() && h.Phase == Changed && !p.awaitsRepair(i):
 		h.Counts = h.Counts && (h.Slot || h.Failed || h.Carried)
 	case h.writePending():
 	case !h.Unwell && !h.Counts:
@@ -83,7 +91,7 @@ func (p *Pass) updateSkipReason(i int) {
 	}
 	h.Inherited = h.Inherited && (h.Left == "" || !p.declarationBehind(i)) // a removed hive cannot recover
 	switch {
-	case h.Left != "" || p.declarationBehind(i) || p.writeUnconfirmed(i):
+	case h.Left != "" || p.declarationBehind(i) || p.writeUnconfirmed(i) || p.awaitsRepair(i):
 	case obs.Barred != "" && h.Phase == Waiting, obs.Barred == Unreadable && !h.writePending():
 		h.Left = obs.Barred
 	case h.Phase == Waiting && !obs.Has && !obs.supports(h.Needs):

@@ -141,7 +141,7 @@ func (o Observer) Compare(d *Stored[Declared], r *Stored[Reported], now time.Tim
 	}
 	obs.Idle = obs.Idle && obs.Barred != Unreadable // the agent may well be up
 	switch {
-	case d.Unreadable:
+	case obs.Barred == Unreadable:
 		obs.Condition, obs.Error = OutOfSync, skipMessages[Unreadable]
 	case r.Unreadable:
 		obs.Condition, obs.Error = OutOfSync, "the hive's report cannot be read"

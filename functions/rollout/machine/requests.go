@@ -80,6 +80,12 @@ func (p Pass) Requests() []Request {
 // applyResult updates a hive's progress with the result of a request.
 func (p *Pass) applyResult(result Result) {
 	h := &p.Hives[result.Hive]
+	// An unreadable revision may hide another writer's change. Once a hive is changed, its declaration
+	// shows whether it still has the change.
+	uncertain := result.Left == Unreadable || result.Left == Touched && p.Sights[result.Hive].Barred == Unreadable
+	if uncertain && !result.Refused && max(h.Made, result.Forth) != 0 {
+		result.Left = ""
+	}
 	// A hive keeps its first reason for being skipped, unless that is Unsupported (the hive is too
 	// old). An upgrade of the hive clears Unsupported, and result.Left would be lost with it.
 	if h.Left == Unsupported && result.Left != "" {
@@ -121,10 +127,14 @@ func (r *Record) Read(a *Result, line wire.HistoryLine) {
 	case line.Removed:
 		a.Left = Removed
 	case line.Error != "":
-		a.Left = Unreadable
+		a.Left = cmp.Or(a.Left, Unreadable)
 	default:
-		for name := range line.Agents {
-			if r.Plan.Agents[name] != nil {
+		for name, change := range line.Agents {
+			switch {
+			case r.Plan.Agents[name] == nil:
+			case isUnreadable(change.From), isUnreadable(change.To):
+				a.Left = cmp.Or(a.Left, Unreadable)
+			default:
 				a.Left = cmp.Or(a.Left, Touched)
 			}
 		}

@@ -55,7 +55,9 @@ func (p *Pass) describeFirst(hives []int) string {
 // worked. A hive that another rollout has broken, and that this one has not written, is not its concern.
 func (p *Pass) isRolledBack(g *hiveGroups) bool {
 	return g.waiting == 0 && (g.proven || len(g.unproven) == 0) &&
-		!slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.writePending() || h.Phase == RolledBack && h.usesBudget() })
+		!slices.ContainsFunc(p.Hives, func(h Hive) bool {
+			return h.writePending() || (h.Phase == Changed || h.Phase == RolledBack) && h.usesBudget()
+		})
 }
 
 // endRollbackIfRecovered ends a rollback that had written every hive before it halted, once they are
