@@ -140,4 +140,8 @@ type HiveFound struct {
 	// except those from older replicas, which also omit Version.
 	LastReport time.Time `json:"last_report,omitzero"`
 	Version    string    `json:"version,omitzero"` // the [Report.Version] of that report
+
+	// LabelsUnreadable means that Labels is empty because the record cannot be decoded. Such a hive
+	// might match any selector, so every search lists it.
+	LabelsUnreadable bool `json:"labels_unreadable,omitzero"`
 }

@@ -55,19 +55,19 @@ func TestHiveList_ShowsEveryState(t *testing.T) {
 		const head = "HIVE STATE VERSION LABELS PROBLEM"
 		labelled := "labelled undeclared for 3 min unknown role=web zone=b the hive has labels, but has never reported"
 		inSync := "list in sync " + cli.Release() + " role=web zone=b"
-		odd := "odd undeclared for 3 min, needs attention unknown the hive's record in " + wire.BucketLabels + " cannot be read; the hive has labels, but has never reported"
+		odd := "odd undeclared for 3 min, needs attention unknown unreadable the hive's record in " + wire.BucketLabels + " cannot be read; the hive has labels, but has never reported"
 		expectTable(t, run("", "hive list -o table"), head,
 			"corrupt out of sync for 3 min unknown the hive's record in "+wire.BucketReported+" cannot be read",
 			`gone silent for 3 min 1.2.3\x1b`,
-			"junk undeclared, needs attention unknown the hive's record in "+wire.BucketReported+" cannot be read; last report 3 min ago",
+			"junk undeclared, needs attention unknown the hive's record in "+wire.BucketReported+" cannot be read; silent for 3 min",
 			labelled, inSync,
 			"never silent for 3 min unknown the hive has never reported",
 			odd,
-			"stray undeclared unknown last report 3 min ago")
+			"stray undeclared unknown silent for 3 min")
 		// Unreadable labels might match.
 		expectTable(t, run("", "hive list -o table --select role=web --select zone=b"), head, labelled, inSync, odd)
 		expectOutput(t, muster.Run("hive", "--nats", url, "list"), cli.OK,
-			`{"hive":"list","state":"in_sync","agents":1,"labels":{"role":"web","zone":"b"},"error":"","last_report":"`, `"state":"silent"`, `"since":"`)
+			`{"hive":"list","state":"in_sync","agents":1,"labels":{"role":"web","zone":"b"},"error":"","last_report":"`, `"state":"silent"`, `"since":"`, `"labels_unreadable":true`)
 		expectOutput(t, run("", "hive list --select="), cli.Usage, "--select")
 	})
 }

@@ -9,7 +9,7 @@ import (
 
 // maxFoundSize is an upper bound on the encoded size of a [wire.HiveFound] without its labels and
 // version, in bytes.
-const maxFoundSize = 320 + 6*wire.FleetErrorMax
+const maxFoundSize = 350 + 6*wire.FleetErrorMax
 
 // Search returns one page of the hives that match q, with their state as of the NATS server's time
 // at. q.Limit must be positive. A page of more than one hive has at most maxBytes when encoded.
@@ -53,15 +53,15 @@ func (h *hive) found(now int64) wire.HiveFound {
 	if h.report != nil {
 		f.LastReport, f.Version = time.Unix(0, h.report.storedAt).UTC(), h.report.version
 	}
-	corruptLabels := h.labels != nil && h.labels.unreadable
+	f.LabelsUnreadable = h.labels != nil && h.labels.unreadable
 	switch {
 	case h.revision != 0:
-		result := h.evaluate(now, corruptLabels)
+		result := h.evaluate(now, f.LabelsUnreadable)
 		if f.State = result.status; f.State != wire.HiveInSync {
 			line := h.fleetLine(result)
 			f.Error, f.Since = line.Error, line.Since
 		}
-	case corruptLabels:
+	case f.LabelsUnreadable:
 		f.Error = h.fleetLine(syncStatus{corruptBucket: wire.BucketLabels}).Error
 	case h.report != nil && !h.report.readable:
 		f.Error = h.fleetLine(syncStatus{corruptBucket: wire.BucketReported}).Error

@@ -25,7 +25,7 @@ import (
 type Command struct {
 	Select           cmdio.Repeated     `placeholder:"NAME=VALUE,..." help:"Only hives that have all of these labels."`
 	Output           cmdio.OutputFormat `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal and JSON in a pipe."`
-	Timeout          time.Duration      `default:"15s" help:"Deadline for each request and its retries, at most 60s."`
+	Timeout          time.Duration      `default:"15s" help:"Deadline for each request and its retries."`
 	connection.Flags `group:"Connection:"`
 }
 
@@ -105,8 +105,8 @@ func (h hive) stateCell(now time.Time) screen.Cell {
 	return cell
 }
 
-// problem returns the hive's error. For an undeclared hive it adds the age of the last report, because
-// the state does not tell whether such a hive is silent.
+// problem returns the hive's error. For an undeclared hive it adds whether the hive is silent, because
+// the state does not tell.
 func (h hive) problem(now time.Time) string {
 	var report string
 	switch {
@@ -114,14 +114,18 @@ func (h hive) problem(now time.Time) string {
 		return h.Error
 	case h.LastReport.IsZero():
 		report = "the hive has labels, but has never reported"
+	case now.Sub(h.LastReport) <= wire.ReportStale:
+		return h.Error
 	default:
-		report = "last report " + screen.Ago(now.Sub(h.LastReport))
+		report = "silent for " + screen.Age(now.Sub(h.LastReport))
 	}
 	return strings.TrimPrefix(h.Error+"; "+report, "; ")
 }
 
 func (h hive) labelText() string {
-	if h.Labels == nil {
+	if h.LabelsUnreadable {
+		return "unreadable"
+	} else if h.Labels == nil {
 		return unknown
 	}
 	var pairs []string

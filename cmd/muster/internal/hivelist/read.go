@@ -27,6 +27,8 @@ type hive struct {
 	Since      time.Time         `json:"since,omitzero"`
 	LastReport time.Time         `json:"last_report,omitzero"`
 	Version    string            `json:"version,omitzero"`
+
+	LabelsUnreadable bool `json:"labels_unreadable,omitzero"`
 }
 
 const unknown = "unknown"
@@ -45,7 +47,9 @@ func read(ctx context.Context, client *caller.Client, selector map[string]string
 	}
 	list := listing{Hives: make([]hive, len(found))}
 	for i, h := range found {
-		list.Hives[i] = hive(h)
+		if list.Hives[i] = hive(h); h.LabelsUnreadable {
+			list.Hives[i].Labels = nil
+		}
 	}
 	if !slices.ContainsFunc(list.Hives, hive.fromOlderReplica) {
 		return list, nil
