@@ -32,7 +32,7 @@ func TestHive_HungCommandsDoNotBlockOtherChanges(t *testing.T) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		Run(ctx, Config{Name: "h1", Bus: bus, Log: log, clockOffset: func() time.Duration { return time.Duration(ahead.Load()) }, OnChange: fmt.Sprintf(
+		Run(ctx, Config{Name: "h1", Bus: bus, Log: log, clockOffset: &ahead, OnChange: fmt.Sprintf(
 			`cd %q; : >"$MUSTER_AGENT.$MUSTER_STATE"; [ "$MUSTER_STATE" != up ] || exec sleep 600`, dir)})
 	}()
 	defer func() {

@@ -23,6 +23,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"muster/edge/hive/internal/assets"
@@ -61,7 +62,7 @@ type Config struct {
 	Address string
 	Version string // the program's version, for the hive's reports
 
-	clockOffset func() time.Duration // added to the system clock; only tests set it
+	clockOffset *atomic.Int64 // nanoseconds added to the system clock; only tests set it
 }
 
 // Function describes the keys and subjects that the named hive uses, from which its NATS
@@ -89,7 +90,7 @@ func (c Config) now() time.Time {
 	if c.clockOffset == nil {
 		return time.Now()
 	}
-	return time.Now().Add(c.clockOffset())
+	return time.Now().Add(time.Duration(c.clockOffset.Load()))
 }
 
 // Hive is an opened hive. Its fields are accessed only by the goroutine that calls [Hive.Run].
