@@ -31,7 +31,7 @@ type inProcessCommands struct {
 	Status   status.Command      `cmd:""`
 	Register registercmd.Command `cmd:""`
 	Call     callcmd.Command     `cmd:""`
-	Apply    callcmd.Apply       `cmd:""` //nolint:staticcheck // its package is internal to cmd/muster
+	Apply    callcmd.Apply       `cmd:""`
 	Watch    watch.Command       `cmd:""`
 	Perms    permscmd.Command    `cmd:""`
 }

@@ -24,7 +24,7 @@ type Command struct {
 	Subject string        `arg:"" confidential:"put the body in single quotes, or read it from a file with -f" help:"Function, op and names, as in declare.set.h1.atlas. The \"muster.\" prefix is optional."`
 	Body    string        `arg:"" optional:"" help:"Request body: a JSON object, in single quotes for the shell. The default is {}."`
 	File    *string       `short:"f" placeholder:"FILE" help:"Read the body from a file, or from standard input with -."`
-	Timeout time.Duration `default:"15s" help:"Deadline for the request and its retries, at most 60s."`
+	Timeout time.Duration `default:"15s" help:"Deadline for the request and its retries."`
 	ID      *string       `placeholder:"ID" help:"Idempotency key, sent as Muster-Request-Id. A repeat with the same id within 10 minutes is not applied again and gets the first reply. The default is a new id."`
 	bgpKeys               // --bgp-key
 }

@@ -84,7 +84,7 @@ func (c Logs) print(std cli.Streams, logs wire.Logs) {
 // uploadCommand is the command `muster file upload`.
 type uploadCommand struct {
 	Path             string        `arg:"" help:"The local file."`
-	Timeout          time.Duration `default:"4s" help:"Deadline for each request, at most 60s."`
+	Timeout          time.Duration `default:"4s" help:"Deadline for each request."`
 	connection.Flags `group:"Connection:"`
 }
 

@@ -53,7 +53,7 @@ type opCommand struct {
 type commonFlags struct {
 	File    *string            `short:"f" placeholder:"FILE" help:"Read the body from a JSON or YAML file, or as JSON from standard input with -. Flags override its fields."`
 	Output  cmdio.OutputFormat `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal and JSON in a pipe."`
-	Timeout time.Duration      `default:"${timeout}" help:"Deadline for the request and its retries, at most 60s."`
+	Timeout time.Duration      `default:"${timeout}" help:"Deadline for the request and its retries."`
 	ID      *string            `placeholder:"ID" help:"Idempotency key. A repeat with the same id within 10 minutes is not applied again. The default is a new id."`
 }
 

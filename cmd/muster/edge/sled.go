@@ -63,8 +63,8 @@ func (c sledFlags) identify(ctx context.Context, conn *connection.Flags, f *enro
 
 // sledRun is the command `muster sled`, the daemon that runs on each sled. When the control plane
 // sends the sled a start request, as it does while the rack joins the fleet, the daemon runs the
-// --on-start command to launch the sled's agent (its management software). It then runs the
-// --on-network command for each generation of the rack's network config.
+// --on-start command to launch the sled's agent. It then runs the --on-network command for each
+// generation of the rack's network config.
 type sledRun struct {
 	connection.Flags
 	Enrol enrol.Flags `embed:""`

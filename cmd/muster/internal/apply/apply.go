@@ -38,7 +38,7 @@ type Apply struct {
 	IgnoreOwner      bool               `help:"Take over, change or stop apps even if they have another owner than --owner."`
 	Detach           bool               `help:"Start the apps' rollouts without waiting for them."`
 	Output           cmdio.OutputFormat `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal, and in a pipe a line of JSON for each hive and app that differs."`
-	Timeout          time.Duration      `default:"15s" help:"Deadline for each request and its retries, at most 60s."`
+	Timeout          time.Duration      `default:"15s" help:"Deadline for each request and its retries."`
 	connection.Flags `group:"Connection:"`
 }
 
