@@ -123,7 +123,7 @@ func (a *fakeFleet) onDeclaration(m jetstream.Msg) {
 	var n int
 	var d wire.Declaration
 	meta, _ := m.Metadata()
-	if _, err := fmt.Sscanf(wire.SubjectKey(wire.BucketWanted, m.Subject()), "h%05d", &n); err != nil || json.Unmarshal(m.Data(), &d) != nil {
+	if _, err := fmt.Sscanf(wire.SubjectKey(wire.BucketWanted, m.Subject()), "h%05d", &n); err != nil || json.Unmarshal(m.Data(), &d) != nil || d.Agents == nil {
 		return
 	}
 	a.mu.Lock()

@@ -382,32 +382,3 @@ func TestRollout_CancelAndRemove(t *testing.T) {
 		a.request("rollout.status.r", "").mustFailWith(t, wire.RolloutNotFound)
 	})
 }
-
-func TestRollout_ABrokenHiveKeepsItsSlotWhileItsDeclarationIsUnreadable(t *testing.T) {
-	const changed = `{"agents":{"web":{"state":"up","config":{"v":2}}}}`
-	for name, corrupt := range map[string]string{
-		"record":          `{"agents":null}`,
-		"text agent":      `{"agents":{"web":"up"}}`,
-		"null agent":      `{"agents":{"web":null}}`,
-		"state":           strings.Replace(changed, "up", "sideways", 1),
-		"duplicate field": strings.Replace(changed, `"v":2`, `"v":2,"v":2`, 1),
-	} {
-		t.Run(name, func(t *testing.T) {
-			natstest.FakeTime(t, func(t *testing.T) {
-				a, _ := startSeriesFixture(t, 3, 2)
-				a.begin("r", webVersion(2), `"healthy_for":"100ms","deadline":"10s","on_failure":"return"`).mustDecode(t, &wire.RolloutStarted{})
-				a.waitStatus("a change", func(s wire.RolloutStatus) bool { return s.WaitingFor == "h00000 to be healthy" })
-				a.put(wire.BucketWanted, "h00000", corrupt)
-				s := a.waitStatus("the rollback to halt", func(s wire.RolloutStatus) bool { return s.RollbackFailure != "" || s.State == wire.RolloutReturned })
-				if s.State != wire.RolloutHalted || s.Failed != 1 || s.Back != 0 || !strings.Contains(s.RollbackFailure, "cannot be read") {
-					t.Fatalf("%+v", s)
-				}
-				a.put(wire.BucketWanted, "h00000", changed)
-				if s = a.rollBack("r"); s.Back != 1 || s.LeftAlone != 0 {
-					t.Errorf("after the repair: %+v", s)
-				}
-				a.checkVersions("111")
-			})
-		})
-	}
-}

@@ -46,7 +46,7 @@ func (p *pass) isListed(h *Hive) bool {
 func (p *pass) narrowCatchUp() {
 	var behind []string
 	for i := range p.Hives {
-		if h := &p.Hives[i]; p.mustCatchUp(h) || h.Unreadable && p.isListed(h) {
+		if h := &p.Hives[i]; p.mustCatchUp(h) || h.Unreadable && (p.Converging || p.Reverting || p.isListed(h)) {
 			behind = append(behind, h.Name)
 		}
 	}

@@ -140,6 +140,8 @@ func (p *pass) start() {
 	for _, h := range p.selected {
 		if len(hives) > 0 && hives[0] == h {
 			start.Hives, hives = append(start.Hives, h.Name), hives[1:]
+		} else if h.Unreadable { // the rollout skips it, but counts its slot if an earlier one has broken it
+			start.Hives = append(start.Hives, h.Name)
 		} else if h.Revision != 0 {
 			others = append(others, h.Name)
 		}

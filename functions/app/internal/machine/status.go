@@ -247,13 +247,27 @@ func (p *pass) describeFailure(rollout wire.RolloutStatus) string {
 // advise returns the way out of a failure that no rollback has ended, as a suffix for a message.
 func (p *pass) advise() string {
 	c, advice := p.Candidate, ". Apply a fix"
-	switch {
+	failsWithoutCandidate := func(h *Hive) bool { return h.isFailing() && !p.candidate.isOn(h) }
+	switch h := p.needingRepair(); {
+	case h != nil:
+		return fmt.Sprintf(". First repair the declaration of %s; muster declare history %[1]s shows its last valid revision", h.Name)
 	case p.Good != nil && (c.RollbackFailed || c.RolledBack) && secretsDiffer(p.Good.Config, c.Config):
 		advice = fmt.Sprintf(". If version %d's secrets are revoked, run muster app restart %s; otherwise apply a fix", p.Good.Number, p.Name)
-	case !c.RollBack && !c.RollbackFailed, !c.RollBack && !slices.ContainsFunc(p.selected, (*Hive).isFailing):
+	case !c.RollBack && !c.RollbackFailed, !c.RollBack && !slices.ContainsFunc(p.selected, failsWithoutCandidate):
 		advice += ", or run muster app rollback " + p.Name
 	}
 	return advice + p.adviseOnHost()
+}
+
+// needingRepair returns a hive that no rollout can change until its declaration is repaired, and that
+// does not serve or is among the candidate's failures. It returns nil if there is none.
+func (p *pass) needingRepair() *Hive {
+	for _, h := range p.selected {
+		if h.Unreadable && (!h.serves() || slices.ContainsFunc(p.Candidate.Failures, func(f wire.RolloutHive) bool { return f.Hive == h.Name })) {
+			return h
+		}
+	}
+	return nil
 }
 
 // adviseOnHost says how to go on without the hive on which the candidate has failed, if that hive is
@@ -271,6 +285,9 @@ func (p *pass) adviseOnHost() string {
 // rollbackGap returns why the app cannot be called rolled back, or "". The good version must serve on a
 // hive, no hive that reports may be left with a newer one, and those that have failed must have recovered.
 func (p *pass) rollbackGap() string {
+	if h := p.needingRepair(); h != nil {
+		return "what " + h.Name + " runs is unknown"
+	}
 	failures := slices.Concat(p.Candidate.Failures, p.CatchUpFailures)
 	for _, h := range p.selected {
 		if h.State == wire.Up && h.Sync != fleet.Silent && !h.Edited && h.Version > p.Good.number() {
