@@ -86,7 +86,10 @@ func TestFunctionsPage(t *testing.T) {
 	if document := c.must("asyncapi", "--nats", url); !strings.Contains(document, `"muster.ipam.allocate.{pool}"`) || !strings.Contains(document, `"muster.counter.changed.v1"`) {
 		t.Error("the AsyncAPI document lacks a custom function")
 	}
-	c.refused(2, "already exists", "new", "function", "internal") // the test's directory has one
+	dir = c.dir // the page has made the project there
+	if p := start("muster new function counter 2>&1"); p.waitExit(startLimit) != 2 || !strings.Contains(p.out.String(), "already exists") {
+		t.Errorf("a second project of the same name: exit %d: %s", p.exitCode, p.out)
+	}
 	c.refused(2, "reserved", "new", "function", "status")
 }
 
