@@ -187,8 +187,17 @@ func (h *webHive) status() (s wire.HiveStatus) {
 // waitServing waits until the hive is in sync and really runs version.
 func (h *webHive) waitServing(version string) {
 	h.fleet.t.Helper()
+	var status wire.HiveStatus
+	done := false
+	defer func() {
+		if !done {
+			h.fleet.t.Logf("%v; status: %+v", h.checkRunning(version), status)
+		}
+	}()
 	natstest.Eventually(h.fleet.t, 2*startLimit, h.name+" is in sync and serves "+version, func() bool {
-		return h.status().InSync && h.checkRunning(version) == nil
+		status = h.status()
+		done = status.InSync && h.checkRunning(version) == nil
+		return done
 	})
 }
 

@@ -79,6 +79,14 @@ func (f releasedFleet) wantRollout(name string, want wire.RolloutStage) {
 	}
 }
 
+// waitChanged waits until a process of the version runs on some hive.
+func (f releasedFleet) waitChanged(version string) {
+	f.t.Helper()
+	natstest.Eventually(f.t, startLimit, "a hive runs "+version, func() bool {
+		return strings.Contains(fmt.Sprint(f.hives[0].apps(), f.hives[1].apps(), f.hives[2].apps()), version)
+	})
+}
+
 func (f releasedFleet) waitAllServing(version string) {
 	f.t.Helper()
 	for _, h := range f.hives {
@@ -165,9 +173,7 @@ func TestReleased_RolloutContinuesAfterUpgrade(t *testing.T) {
 
 func rolloutContinuesAfterUpgrade(t *testing.T, f releasedFleet) {
 	f.startRollout("v2", f.plainAgent("v2"), `"steps":["1","100%"],"healthy_for":"2s"`)
-	natstest.Eventually(t, startLimit, "the rollout changes a hive", func() bool {
-		return strings.Contains(fmt.Sprint(f.hives[0].apps(), f.hives[1].apps(), f.hives[2].apps()), "v2")
-	})
+	f.waitChanged("v2")
 	f.replica.signal(syscall.SIGKILL)
 	f.replica.waitExit(startLimit)
 	serveProcess(t, f.url)
@@ -226,6 +232,7 @@ func replicaBesideNewRollouts(t *testing.T, f releasedFleet) {
 	f.startRollout("bad", `{"patch":{"env":{"FAULT":"crash"}}}`, `"healthy_for":"2s","deadline":"4s"`)
 	f.wantRollout("bad", wire.RolloutHalted) // its deadline runs although both replicas get the record
 	f.startRollout("cancelled", f.plainAgent("v9"), `"healthy_for":"1h","deadline":"2h"`)
+	f.waitChanged("v9") // the third release may get the cancellation, and lets a change in flight arrive after it
 	f.askNewReplica("rollout.cancel.cancelled", "")
 	f.startRollout("v2", `{"patch":{"env":{"VERSION":"v2","FAULT":null}}}`, `"healthy_for":"1s"`)
 

@@ -19,6 +19,12 @@ import (
 func (f *function) cancel(ctx context.Context, r *spec.Request[struct{}]) (any, error) {
 	name := r.IDs[0]
 	reply, err := f.transitionHandler("cancel", (*machine.Record).Cancel)(ctx, r)
+	if err == nil {
+		// The cancellation is stored, so it succeeds even if the declare function is unavailable.
+		if err := f.abandonChanges(ctx, name); err != nil {
+			f.Log.Warn("a change of a cancelled rollout may still be applied", "rollout", name, "cause", err)
+		}
+	}
 	if codeOf(err) != wire.CorruptRecord {
 		return reply, err
 	}
@@ -34,6 +40,30 @@ func (f *function) cancel(ctx context.Context, r *spec.Request[struct{}]) (any, 
 		f.Log.Warn("unreadable rollout cancelled", "rollout", name, "revision", c.record.Revision, "by", r.Origin.By)
 	}
 	return f.status(ctx, r)
+}
+
+// abandonChanges ensures that each change of a cancelled rollout is either stored already, or never
+// will be. A change that arrived after the start of the next rollout would make that rollout skip
+// the hive. Only the selected hives can have a change in flight, because a pass writes after it has
+// saved its selection.
+func (f *function) abandonChanges(ctx context.Context, name string) error {
+	stored, err := f.records.View(ctx, name)
+	if err != nil || stored.Doc.State != wire.RolloutCancelled {
+		return err
+	}
+	hives, err := f.readHives(ctx, name, stored.Doc)
+	if err != nil {
+		return err
+	}
+	var requests []machine.Request
+	for i, h := range hives {
+		if h.Phase == machine.Selected {
+			requests = append(requests, machine.Request{Verb: machine.Abandon, Hive: i})
+		}
+	}
+	pass := machine.Pass{Record: *stored.Doc, Hives: hives, Sights: make([]machine.Observation, len(hives))}
+	_, err = f.executeRequests(ctx, name, &pass, requests) // a rollback finds the results in the history
+	return err
 }
 
 // cancellationWrites returns the writes to save atomically with the record of a cancelled rollout.

@@ -23,7 +23,7 @@ func (f *function) stopAfterRestore(ctx context.Context, _ string) error {
 	for _, e := range moving {
 		stop := f.transitionHandler("pause", (*machine.Record).Pause)
 		if e.State == wire.RolloutReturning {
-			stop = f.cancel
+			stop = f.transitionHandler("cancel", (*machine.Record).Cancel)
 		}
 		if _, err := stop(ctx, &spec.Request[struct{}]{IDs: []string{e.Rollout}, Origin: store.Origin{By: "restore"}}); err != nil {
 			return fmt.Errorf("stop rollout %s: %w", e.Rollout, err)
