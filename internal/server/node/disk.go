@@ -22,6 +22,7 @@ import (
 //     that it can report its disk.
 //   - It asks for that restart once the disk accepts writes again.
 //   - A node that starts on such a disk runs without JetStream, and so leaves its streams unopened.
+//   - A replicated stream stops at the first entry that it cannot store; see [serverLogger.Errorf].
 
 const (
 	probeFile = "probe"

@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"log/slog"
 	"regexp"
+	"runtime"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,6 +20,7 @@ type serverLogger struct {
 	fatal  chan string // receives the first fatal message
 
 	writeFailed func(message string)
+	hasFailed   atomic.Bool // writeFailed has been called
 }
 
 // counter matches the parts of a message that differ between its repeats: the number of an attempt,
@@ -32,6 +36,11 @@ var routine = regexp.MustCompile(`connect to route \(attempt [12]?\d\)|rid:\d+ -
 // Raft log. It has no API that reports all of these. The arguments are not matched, because they
 // can hold a client's text.
 var writeError = regexp.MustCompile(`[Cc]ritical write error`)
+
+// applyError begins the format of the message with which nats-server reports that a stream has failed
+// to apply an entry of its Raft log. It logs that in the goroutine that applies the entries, which holds
+// no lock of JetStream at that point.
+const applyError = "Error applying stream entries"
 
 func (l *serverLogger) write(level slog.Level, message string) {
 	if routine.MatchString(message) {
@@ -51,9 +60,17 @@ func (l *serverLogger) Warnf(f string, v ...any) { l.write(slog.LevelWarn, fmt.S
 func (l *serverLogger) Errorf(f string, v ...any) {
 	message := fmt.Sprintf(f, v...)
 	if writeError.MatchString(f) {
+		l.hasFailed.Store(true)
 		l.writeFailed(message)
 	}
 	l.write(slog.LevelError, message)
+	// On a full disk, nats-server goes on to the next entry, finds a gap, and deletes the stream's Raft log.
+	// The node would forget the entries that it has acknowledged, and could elect a leader that lacks them.
+	// No API prevents that, so end the goroutine, as the server does for other write errors. Its deferred
+	// calls stop the Raft group, and the next start replays the log.
+	if l.hasFailed.Load() && strings.HasPrefix(f, applyError) {
+		runtime.Goexit()
+	}
 }
 
 func (l *serverLogger) Fatalf(f string, v ...any) {
