@@ -4,6 +4,7 @@ package acceptance
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -204,13 +205,18 @@ func slowStop(o *appOperator) {
 	o.expectHealthy("v1-slow")
 }
 
-// An app overwrites its files. Its next version keeps crashing, which status shows and which does not
-// lift the budget.
+// An app overwrites its files. Its next version passes the health gate and then keeps crashing, which
+// status shows and which does not lift the budget.
 func scribblesAndCrashes(o *appOperator) {
 	o.killApp(o.hives[0])
 	o.restart()
 	o.expectHealthy("v1-scribble")
+	o.writeWorld("idle", "") // a crash during the rollout would keep the version from the last hive
 	o.ship("v2-flaky", patientRollout)
+	o.expectHealthy("v2-flaky")
+	if err := os.Remove(o.world + "/idle"); err != nil {
+		o.t.Fatal(err)
+	}
 	o.expect("every hive has crashed three times", func() bool {
 		return !slices.ContainsFunc(o.judge.hives, func(hive string) bool {
 			crashes := 0

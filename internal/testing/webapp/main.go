@@ -11,7 +11,7 @@
 // kill-hive kills the hive only once per $VERSION; later runs only crash. The app also hangs while its
 // working directory has a file named "hang". With these faults, it works:
 //
-//	flaky      exit with code 1 after 6 s
+//	flaky      exit with code 1 after 6 s; needs $WORLD
 //	slow       take 12 s to stop; needs $WORLD
 //	scribble   overwrite one of its files and its secret; needs $WORLD
 //
@@ -32,7 +32,7 @@ import (
 	"time"
 )
 
-const faultDelay, flakyDelay = 500 * time.Millisecond, 6 * time.Second
+const faultDelay = 500 * time.Millisecond
 
 func main() {
 	log.SetFlags(0)
@@ -50,7 +50,7 @@ func main() {
 		}
 	})
 	if fault == "flaky" {
-		time.AfterFunc(flakyDelay, func() { outside.exit(1, "out of memory") })
+		go outside.runOutOfMemory()
 	}
 	listener, err := net.Listen("tcp", net.JoinHostPort(cmp.Or(os.Getenv("MUSTER_ADDRESS"), "127.0.0.1"), os.Getenv("PORT")))
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 const (
 	startDelay = 400 * time.Millisecond // before the app listens
 	slowStop   = 12 * time.Second       // longer than the default stop.timeout
+	flakyDelay = 6 * time.Second
 )
 
 // world is the directory $WORLD, which stands for everything outside Muster. Its files are:
@@ -24,6 +25,7 @@ const (
 //	password        the database's password. The app does not start with another $DB_PASSWORD
 //	broken-HIVE     the app does not start on that hive
 //	broken-VERSION  that version responds with 503, as after a migration
+//	idle            a flaky version postpones its crash, by 6 s at a time
 //	journal         the app appends a line of JSON when it starts, gets SIGTERM, and exits
 //
 // At its start, the app breaks the versions that $BREAKS lists. Without $WORLD, the methods do
@@ -67,9 +69,19 @@ func (w *world) exit(code int, message string) {
 	os.Exit(code)
 }
 
-func (w *world) isBroken(name string) bool {
-	_, err := os.Stat(filepath.Join(w.dir, "broken-"+name))
+func (w *world) has(name string) bool {
+	_, err := os.Stat(filepath.Join(w.dir, name))
 	return err == nil
+}
+
+func (w *world) isBroken(name string) bool { return w.has("broken-" + name) }
+
+func (w *world) runOutOfMemory() {
+	for range time.Tick(flakyDelay) {
+		if !w.has("idle") {
+			w.exit(1, "out of memory")
+		}
+	}
 }
 
 func (w *world) refusesRequests() bool {
