@@ -22,7 +22,7 @@ const (
 type reconnectState struct {
 	conn       atomic.Pointer[nats.Conn] // nil until the first dial has returned
 	rejected   atomic.Bool               // a server has rejected the credentials in this round
-	rejections atomic.Int32              // consecutive rounds with a rejection
+	rejections atomic.Int32              // rounds with a rejection since the last connection
 }
 
 func isRejection(err error) bool { return errors.Is(err, nats.ErrAuthorization) }
@@ -39,7 +39,7 @@ func (l *Link) nextReconnectDelay(int) time.Duration {
 		}
 	}
 	if !rejected {
-		r.rejections.Store(0)
+		// The count stays: a server can close the connection before the client has read its rejection.
 		return reconnectDelay + rand.N(jitter)
 	}
 	l.onConnectError(nil, nats.ErrAuthorization)
