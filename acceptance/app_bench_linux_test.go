@@ -130,6 +130,7 @@ func BenchmarkShipLargest(b *testing.B) {
 	}
 	b.ReportMetric(seconds, "s/apply")
 	js, _ := jetstream.New((&serverCluster{t: b}).connect(filepath.Join(dir, "function.all.json"))) // fails only for invalid options
+	waitConverged(b, js)
 	before := lastWrites(b, js)
 	if _, seconds = apply(); lastWrites(b, js) != before {
 		b.Fatalf("the streams were at %s, and are at %s", before, lastWrites(b, js))

@@ -88,6 +88,20 @@ func lastWrites(t testing.TB, js jetstream.JetStream) string {
 	return fmt.Sprint(all)
 }
 
+// waitConverged waits for the last write of a rollout to the record of the app "web". It comes a few seconds
+// after the app is healthy, and notes that no hive is behind.
+func waitConverged(t testing.TB, js jetstream.JetStream) {
+	t.Helper()
+	apps, err := js.KeyValue(t.Context(), wire.BucketApps)
+	if err != nil {
+		t.Fatal(err)
+	}
+	natstest.Eventually(t, startLimit, "the app has converged", func() bool {
+		record, err := apps.Get(t.Context(), "web")
+		return err == nil && !strings.Contains(string(record.Value()), `"converging"`)
+	})
+}
+
 func TestApps_ApplyRefusesMistakes(t *testing.T) {
 	t.Parallel()
 	c := startAppCluster(t)
@@ -227,6 +241,7 @@ func TestApps_SecretsLogsAndRestart(t *testing.T) {
 
 	// Neither a new value nor an equal apply changes the agent.
 	setSecret(t, c.nc, "db", "swordfish")
+	waitConverged(t, c.js)
 	before := lastWrites(t, c.js)
 	if c.asOperator("apply", "-f", dir); lastWrites(t, c.js) != before || c.pid("h1", "web") != pid {
 		t.Errorf("an equal apply wrote something: the streams were at %s, and are at %s", before, lastWrites(t, c.js))
