@@ -80,6 +80,31 @@ func TestAssumeNotConnectedFailsAtOnce(t *testing.T) {
 	})
 }
 
+// A reconnect does not restore a subscription that is draining. The client forgets it once it is drained, so
+// it would drop the subscription's share of a queue group's requests until the next reconnect. The preferred
+// writer drains subscriptions whenever it adjusts their number. nats.go before 1.56 restores them.
+func TestAssumeReconnectDropsDrainingSubscriptions(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		node := natstest.StartOne(t)
+		nc := connect(t, node.URL(), 1).Conn()
+		natstest.Eventually(t, limit, "connected", nc.IsConnected)
+		sub, err := nc.ChanQueueSubscribe("subject", "group", make(chan *nats.Msg, 1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		node.Stop()
+		natstest.Eventually(t, limit, "not connected", func() bool { return !nc.IsConnected() })
+		if err := sub.Drain(); err != nil {
+			t.Fatal(err)
+		}
+		node.Up()
+		natstest.Eventually(t, 2*limit, "connected and drained", func() bool { return nc.IsConnected() && !sub.IsValid() })
+		if _, err := nc.Request("subject", nil, limit); !errors.Is(err, nats.ErrNoResponders) {
+			t.Errorf("want no responders, got %v", err)
+		}
+	})
+}
+
 // When JetStream is disabled on a running server, a publish gets "no responders" and API requests
 // get no reply.
 func TestAssumeJetStreamVanishes(t *testing.T) {

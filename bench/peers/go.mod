@@ -9,7 +9,7 @@ tool go.etcd.io/etcd/server/v3
 require (
 	github.com/go-json-experiment/json v1.27.2
 	github.com/google/go-cmp v0.7.0
-	github.com/nats-io/nats.go v1.55.0
+	github.com/nats-io/nats.go v1.56.0
 	github.com/nats-io/nuid v1.0.1
 	go.etcd.io/etcd/client/v3 v3.7.4
 	muster v0.0.0-00010101000000-000000000000

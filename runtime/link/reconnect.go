@@ -32,7 +32,7 @@ func (l *Link) nextReconnectDelay(int) time.Duration {
 	r, jitter := &l.reconnect, reconnectDelay/2
 	rejected := r.rejected.Swap(false)
 	if nc := r.conn.Load(); nc != nil {
-		// Until its first connection, the client reports rejections only through LastError.
+		// Until its first connection, the client does not pass rejections to onAsyncError.
 		rejected = rejected || isRejection(nc.LastError())
 		if nc.Opts.Secure { // a TLS handshake costs the server more, so spread the clients further
 			jitter = reconnectDelay
