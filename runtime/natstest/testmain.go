@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 )
@@ -24,17 +25,21 @@ func Main(m *testing.M) int {
 	if code != 0 {
 		return code
 	}
-	leaks := goleak.Find()
-	if leaks == nil {
-		return 0
+	for end := time.Now().Add(leakTimeout); ; {
+		leaks := goleak.Find() // waits for almost half a second before it reports a goroutine
+		if leaks == nil || !strings.Contains(leaks.Error(), "muster/") {
+			return 0
+		}
+		if time.Now().After(end) {
+			fmt.Fprintln(os.Stderr, "leaked goroutines:", leaks)
+			return 1
+		}
 	}
-	text := leaks.Error()
-	if !strings.Contains(text, "muster/") {
-		return 0
-	}
-	fmt.Fprintln(os.Stderr, "leaked goroutines:", text)
-	return 1
 }
+
+// leakTimeout is how long a goroutine may outlive the last test. A request that is in flight when its
+// connection closes keeps one running until the request times out.
+const leakTimeout = 10 * time.Second
 
 // Parallel sets the default of the -test.parallel flag to n, regardless of the number of CPUs,
 // because NATS tests mostly wait for servers and timers. Call it before m.Run. A value on the
