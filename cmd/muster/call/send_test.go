@@ -20,6 +20,9 @@ func TestSend_RepeatsWithOneID(t *testing.T) {
 		silence     = ""
 		unavailable = `{"error_code":"Unavailable","status":503,"retryable":true,"details":{"reason":"jetstream_unavailable"}}`
 		denied      = `{"error_code":"Unavailable","status":503,"retryable":true,"details":{"reason":"permission_denied"}}`
+		unconfirmed = `{"error_code":"DeadlineExceeded","status":504,"retryable":true,"details":{"outcome":"unknown"}}`
+		late        = `{"error_code":"DeadlineExceeded","status":504,"retryable":true,"details":{"outcome":"not_applied"}}`
+		recorded    = `{"error_code":"DeadlineExceeded","status":504,"retryable":true,"details":{"outcome":"recorded"}}`
 		change      = "declare.restart.h1.web"
 	)
 	for _, c := range []struct {
@@ -34,6 +37,11 @@ func TestSend_RepeatsWithOneID(t *testing.T) {
 		{"short outage", change, []string{unavailable, silence, unavailable, "{}"}, cli.OK, "{}", true, true},
 		{"long outage", change, []string{unavailable}, cli.Unavailable, "jetstream_unavailable", true, true},
 		{"outage, then silence", change, []string{unavailable, silence}, cli.Unavailable, "jetstream_unavailable", true, true},
+		{"unconfirmed write", change, []string{unconfirmed, late, "{}"}, cli.OK, "{}", true, true},
+		{"unconfirmed write, then an outage", change, []string{unconfirmed, unavailable}, cli.Unavailable, `"outcome":"unknown"`, true, true},
+		{"outage, then an unconfirmed write", change, []string{unavailable, unconfirmed}, cli.Unavailable, `"outcome":"unknown"`, true, true},
+		{"outage, then a timeout", change, []string{unavailable, late}, cli.Unavailable, "jetstream_unavailable", true, true},
+		{"recorded change", "join.complete.r1", []string{recorded}, cli.Unavailable, "recorded", false, true},
 		{"no reply", change, []string{silence}, cli.Unavailable, "no reply", true, true},
 		{"lasting cause", change, []string{denied}, cli.Unavailable, "permission_denied", false, true},
 		{"secret", "secret.set.db", []string{silence, "{}"}, cli.OK, "{}", true, true},

@@ -101,7 +101,7 @@ func (c *Client) allowResend(ctx context.Context, subject string) (_ context.Con
 // exchange returns the reply to a request. Until c.timeout ends, it waits for a lost connection and
 // retries a repeatable request that was answered with an outage.
 func (c *Client) exchange(ctx context.Context, subject, id string, body []byte, repeatable bool) (*nats.Msg, error) {
-	var outage *nats.Msg // the latest such reply, which explains more than a timeout of the retry
+	var outage *nats.Msg // the best such reply, which explains more than a retry without a reply
 	deadline := time.Now().Add(c.timeout)
 	for attempt, left := 0, c.timeout; ; attempt++ {
 		msg := nats.NewMsg(subject)
@@ -113,10 +113,10 @@ func (c *Client) exchange(ctx context.Context, subject, id string, body []byte, 
 		reply, err := resend.Request(ctx, c.nc, msg)
 		switch {
 		case err == nil && repeatable && isOutage(reply):
-			outage = reply
+			outage = betterReply(outage, reply)
 		case errors.Is(err, nats.ErrReconnectBufExceeded): // disconnected, so nothing was sent
 		case outage != nil && errors.Is(err, nats.ErrNoResponders): // the replica is restarting
-		case outage != nil && (errors.Is(err, context.DeadlineExceeded) || err == nil && codeOf(reply) == wire.DeadlineExceeded):
+		case outage != nil && errors.Is(err, context.DeadlineExceeded):
 			return outage, nil
 		default:
 			return reply, err
@@ -134,12 +134,21 @@ func (c *Client) exchange(ctx context.Context, subject, id string, body []byte, 
 	}
 }
 
-// codeOf returns the code of an error reply, or "".
-func codeOf(reply *nats.Msg) wire.Code {
-	if e := ParseErrorReply(reply.Data); e != nil {
-		return e.Code
+// betterReply chooses between two error replies to one request, of which earlier may be nil. An unknown
+// outcome stays unknown, whatever happens to another attempt. Otherwise a cause explains more than a timeout.
+func betterReply(earlier, later *nats.Msg) *nats.Msg {
+	if earlier == nil {
+		return later
 	}
-	return ""
+	a, b := ParseErrorReply(earlier.Data), ParseErrorReply(later.Data)
+	keep := b.Code == wire.DeadlineExceeded
+	if unknown := a.Details["outcome"] == wire.Unknown; unknown != (b.Details["outcome"] == wire.Unknown) {
+		keep = unknown
+	}
+	if keep {
+		return earlier
+	}
+	return later
 }
 
 // isOutage reports whether reply is an error that may end within seconds, without an operator.
@@ -150,6 +159,9 @@ func isOutage(reply *nats.Msg) bool {
 	e := ParseErrorReply(reply.Data)
 	if e == nil || e.Details["reason"] == wire.PermissionDenied || e.Details["reason"] == wire.ServerTooOld {
 		return false
+	}
+	if e.Code == wire.DeadlineExceeded { // a function gives up on an unconfirmed write long before the command's timeout
+		return e.Details["outcome"] != wire.Recorded
 	}
 	return e.Code == wire.Unavailable || e.Code == wire.Busy || e.Code == wire.Contended
 }
