@@ -27,11 +27,15 @@ func Main(m *testing.M) int {
 	}
 	for end := time.Now().Add(leakTimeout); ; {
 		leaks := goleak.Find() // waits for almost half a second before it reports a goroutine
-		if leaks == nil || !strings.Contains(leaks.Error(), "muster/") {
+		if leaks == nil {
+			return 0
+		}
+		stacks := leaks.Error() // goleak provides them in no other form
+		if !strings.Contains(stacks, "muster/") {
 			return 0
 		}
 		if time.Now().After(end) {
-			fmt.Fprintln(os.Stderr, "leaked goroutines:", leaks)
+			fmt.Fprintln(os.Stderr, "leaked goroutines:", stacks)
 			return 1
 		}
 	}
