@@ -46,10 +46,10 @@ func (a *Account) Poll() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, bucket := range a.buckets {
-		bucket.Look()
+		bucket.Poll()
 	}
 	for _, stream := range a.streams {
-		stream.Look()
+		stream.Poll()
 	}
 }
 

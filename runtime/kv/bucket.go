@@ -80,8 +80,8 @@ func newBucket(a *Account, spec spec.BucketSpec) *Bucket {
 	return k
 }
 
-// Look triggers an immediate poll of the bucket. It does not wait for the result.
-func (k *Bucket) Look() { k.state.Poll() }
+// Poll triggers an immediate poll of the bucket. It does not wait for the result.
+func (k *Bucket) Poll() { k.state.Poll() }
 
 // monitor polls the bucket until the connection closes.
 func (k *Bucket) monitor() {
@@ -255,8 +255,8 @@ func (k *Bucket) Epoch() uint64 {
 // MaxValue returns the largest value that can be stored, in bytes. It implements [store.Log].
 func (k *Bucket) MaxValue() int { return k.account.link.MaxValue() }
 
-// Told returns the result of the latest poll. It implements [watch.Leader].
-func (k *Bucket) Told() watch.StreamState {
+// LastPoll returns the result of the latest poll.
+func (k *Bucket) LastPoll() watch.StreamState {
 	state := k.state.Load()
 	t := watch.StreamState{Tip: state.Tip, Past: state.resets}
 	if state.err != nil {
@@ -283,7 +283,7 @@ func (k *Bucket) Usable() error {
 // start. The result is a [*wire.Error], which must not be retried, if the message was too large,
 // the connection is down or permission was denied. Otherwise it wraps err.
 func (k *Bucket) requestError(err error, subject string, start time.Time) error {
-	k.Look()
+	k.Poll()
 	switch {
 	case errors.Is(err, nats.ErrMaxPayload):
 		return store.TooLarge("the message", 0, k.MaxValue()).Because(err)
@@ -307,7 +307,7 @@ func (k *Bucket) checkLeader() error {
 	if until.IsZero() || time.Now().Before(until) {
 		return nil
 	}
-	k.Look()
+	k.Poll()
 	return fmt.Errorf("the leader of bucket %s may be partitioned from its cluster", k.spec.Name)
 }
 

@@ -299,7 +299,7 @@ func (k *Bucket) writeError(err error, subject string, size int, start time.Time
 		errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrReconnectBufExceeded), k.account.link.DeniedPublish(subject, start):
 		return k.requestError(err, subject, start)
 	}
-	k.Look() // the bucket may have become unavailable
+	k.Poll() // the bucket may have become unavailable
 	return fmt.Errorf("%w: %w", store.ErrUnacknowledged, err)
 }
 

@@ -89,7 +89,7 @@ func (k *Bucket) Confirm(done func(unchanged func(key string, rev uint64) bool))
 			// The leader is behind the feed. Either it briefly trails the follower that serves the
 			// feed, or the bucket has lost revisions. A poll of the bucket's state ends the feed in
 			// the second case.
-			k.Look()
+			k.Poll()
 			done(nil)
 		default:
 			f.wait(leader.State.LastSeq, func(reached bool) {

@@ -43,15 +43,15 @@ const streamPollInterval = time.Second
 
 func newStream(a *Account, spec spec.StreamSpec) *Stream {
 	s := &Stream{account: a, spec: spec, state: link.NewPoller(&streamState{condition: condition{err: server.NotConnected()}})}
-	s.tracker = events.NewTracker(a.link, spec, a.eventSource, s.Look)
+	s.tracker = events.NewTracker(a.link, spec, a.eventSource, s.Poll)
 	return s
 }
 
 // Made returns the creation time of the stream, or zero if it has not been polled successfully.
 func (s *Stream) Made() time.Time { return s.state.Load().created }
 
-// Look triggers an immediate poll of the stream. It does not wait for the result.
-func (s *Stream) Look() { s.state.Poll() }
+// Poll triggers an immediate poll of the stream. It does not wait for the result.
+func (s *Stream) Poll() { s.state.Poll() }
 
 // Usable returns nil if the stream can be used, and otherwise the reason why it cannot.
 func (s *Stream) Usable() error {

@@ -123,7 +123,7 @@ func (f *follower) next(ctx context.Context) []wire.Revision {
 		case <-pause.C:
 		}
 	}
-	state := f.bucket.Told() // from the bucket's latest poll
+	state := f.bucket.LastPoll()
 	if state.Past != f.resets {
 		f.after, f.resets, f.readAt = 0, state.Past, time.Time{}
 	}

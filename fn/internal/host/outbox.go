@@ -74,7 +74,7 @@ func (h *host) relay(ctx context.Context) {
 	var purgedAt time.Time
 	purge := func(ctx context.Context) {
 		// The revisions of a recreated bucket are unrelated to f.after.
-		if purgedAt = time.Now(); f.after != purged && f.after > 0 && h.bucket.Told().Past == f.resets && h.bucket.Purge(ctx, f.filter, f.after) == nil {
+		if purgedAt = time.Now(); f.after != purged && f.after > 0 && h.bucket.LastPoll().Past == f.resets && h.bucket.Purge(ctx, f.filter, f.after) == nil {
 			purged = f.after
 		}
 	}
