@@ -151,7 +151,7 @@ func TestStatus_OfABrokenFleet(t *testing.T) {
 		}
 		waitSummary("--watch has the hives first", func(p glance.Summary) bool { return p.Sections[0].Trouble() == "1000 silent, 1 out of sync" })
 		s.Stop()
-		waitSummary("--watch is blind, and keeps what it saw", func(p glance.Summary) bool {
+		waitSummary("--watch is disconnected, and keeps the last findings", func(p glance.Summary) bool {
 			return p.Blind != nil && p.Grade == glance.Unknown && len(p.Sections[0].Findings) > 0
 		})
 		replica.waitBoardText("Status unknown since")

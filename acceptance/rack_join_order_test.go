@@ -138,8 +138,8 @@ func TestJoinOrder_DelayedRequestToACoordinator(t *testing.T) {
 				mustRequest(t, f.nc, "muster.join.reset.dead", `{"confirm":"dead","force":true}`, "Muster-Timeout", "10s").mustDecode(t, &wire.RackWasReset{})
 				f.holdRequests("late1")
 				f.identity("late1")
-				f.startJoin("anew", "172.20.15.22", "late1", "late2", "late3")
-				s := f.waitStatus(startLimit, "anew", "has joined, or reports what blocks it", func(s join.Status) bool {
+				f.startJoin("second", "172.20.15.22", "late1", "late2", "late3")
+				s := f.waitStatus(startLimit, "second", "has joined, or reports what blocks it", func(s join.Status) bool {
 					return s.State == join.AwaitingCompletion || strings.Contains(fmt.Sprint(problemsOf(s)), "muster call ")
 				})
 				for _, serial := range []string{"late2", "late3"} {
@@ -150,7 +150,7 @@ func TestJoinOrder_DelayedRequestToACoordinator(t *testing.T) {
 				if s.State != join.AwaitingCompletion {
 					f.runAdvisedCalls(s)
 				}
-				f.completeJoin("anew", "late1", "late2", "late3")
+				f.completeJoin("second", "late1", "late2", "late3")
 			})
 		})
 	}

@@ -90,7 +90,7 @@ func runWithOutage(t *testing.T, w *simRack, leaves, back, wiped int) {
 		}
 	}
 	w.do(board(1), reset) // as the rack's problems tell the operator to
-	w.do(board(2), quorum.Reconfigure{RackID: "anew", Epoch: 2, Threshold: 2, Members: boards(3)})
+	w.do(board(2), quorum.Reconfigure{RackID: "second", Epoch: 2, Threshold: 2, Members: boards(3)})
 	if got := w.acked(board(2)); got != "123" {
 		t.Errorf("the new rack has acks of %s", got)
 	}

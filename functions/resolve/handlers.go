@@ -85,7 +85,7 @@ func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (an
 }
 
 // purgeLease deletes the lease that listLeases returned, even if it has been renewed since. If the
-// key holds a different token by now, a backend has registered anew and has received a success
+// key holds a different token by now, a backend has registered again and has received a success
 // reply, so its lease is kept.
 func (f *function) purgeLease(ctx context.Context, listed store.Revision) error {
 	for rev := listed; ; {

@@ -112,7 +112,7 @@ var commonFieldHelp = map[string]string{
 	"reply":       "Omit the agents from the reply.",
 	confirmField:  "Repeat the name to confirm the operation.",
 
-	"trust_quorum_peers":  "The sleds (servers) in the rack.",
+	"trust_quorum_peers":  "The sleds in the rack.",
 	"rack_network_config": "The rack's network config: subnet, ports, routes and BGP.",
 }
 

@@ -105,7 +105,7 @@ func (s scope) userScope(key string) *jwt.UserScope {
 // a signing key and the public key of that key's account.
 type authority struct {
 	operator, system keyPair            // keys of the operator and system account; zero without operator.nk
-	operatorJWT      string             // read from disk, not signed anew: a running server rejects a reload that changes it
+	operatorJWT      string             // read from disk, not signed again: a running server rejects a reload that changes it
 	accounts         map[string]keyPair // by account name
 	signing          map[string]keyPair // by scope name
 

@@ -4,20 +4,20 @@ package malformed
 
 import "strings"
 
-// Verdict says how much of a declaration is readable.
-type Verdict int
+// Readability says how much of a declaration is readable.
+type Readability int
 
-// Values of Verdict. The agent is always named web.
+// Values of Readability. The agent is always named web.
 const (
-	UnreadableRecord Verdict = iota
+	UnreadableRecord Readability = iota
 	UnreadableAgent
 	Up // the agent is declared up, with the config that was passed to [Declarations]
 )
 
-// Declarations returns the verdict on each of some declarations that give web the config.
-func Declarations(config string) map[string]Verdict {
-	all := map[string]Verdict{}
-	for record, verdict := range map[string]Verdict{
+// Declarations returns the readability of each of some declarations that give web the config.
+func Declarations(config string) map[string]Readability {
+	all := map[string]Readability{}
+	for record, readability := range map[string]Readability{
 		`null`:                                UnreadableRecord,
 		`[{"agents":{"web":UP}}]`:             UnreadableRecord,
 		`{"agents":null}`:                     UnreadableRecord,
@@ -41,7 +41,7 @@ func Declarations(config string) map[string]Verdict {
 		`{"agents":{"web":{"state":"up","replaces":"x",CONFIG}}}`:   Up,
 		`{"agents":{"web":{"state":"\u0075p","patch":[1],CONFIG}}}`: Up,
 	} {
-		all[strings.NewReplacer("UP", `{"state":"up","config":`+config+`}`, "CONFIG", `"config":`+config).Replace(record)] = verdict
+		all[strings.NewReplacer("UP", `{"state":"up","config":`+config+`}`, "CONFIG", `"config":`+config).Replace(record)] = readability
 	}
 	return all
 }
