@@ -29,6 +29,7 @@ type Agent struct {
 	State        wire.State
 	UnknownState wire.State // the stored state, if it is a string but not a valid state
 	RawConfig    []byte     // nil if the config is absent, empty, duplicated or not an object
+	BadConfig    bool       // the config is duplicated, or is neither an object nor null
 	Replaces     uint64     // see [wire.Replaces]; 0 if it is absent or not a revision
 	HasReplaces  bool       // the entry has that field, whatever its value
 
@@ -101,6 +102,7 @@ func DecodeAgent(name string, raw []byte) Agent {
 			if configs++; value.Kind() == '{' && string(value) != string(wire.NoConfig) {
 				a.RawConfig = slices.Clip(value)
 			}
+			a.BadConfig = configs > 1 || value.Kind() != '{' && value.Kind() != 'n'
 		case "state":
 			states++
 			a.StateStart = rawjson.Offset(raw, value)

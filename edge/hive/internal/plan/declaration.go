@@ -17,6 +17,7 @@ type declaredAgent struct {
 }
 
 // parseDeclaration returns the agents of a declaration, by name. An unreadable one is the zero value.
+// So is one that should run with an unreadable config: taking that as no config would stop its process.
 func parseDeclaration(record []byte) (map[string]declaredAgent, error) {
 	d, err := fleet.DecodeDeclaration(record)
 	if err != nil {
@@ -24,7 +25,8 @@ func parseDeclaration(record []byte) (map[string]declaredAgent, error) {
 	}
 	agents := make(map[string]declaredAgent, len(d.Agents))
 	for _, a := range d.Agents {
-		if agents[a.Name] = (declaredAgent{}); a.State != "" {
+		stops := a.State == wire.Offline || a.State == wire.Destroyed
+		if agents[a.Name] = (declaredAgent{}); a.State != "" && (stops || !a.BadConfig) {
 			agents[a.Name] = declaredAgent{a.State, string(a.RawConfig), a.Replaces}
 		}
 	}

@@ -19,3 +19,20 @@ func TestMalformedDeclarations_AreNotApplied(t *testing.T) {
 		}
 	}
 }
+
+func TestUnreadableConfig_KeepsTheProcessAndIsReported(t *testing.T) {
+	for _, bad := range []string{`7`, `["web"]`, `"{\"command\":[\"web\"]}"`, `true`, `{},"config":{}`, `7,"config":` + webConfig} {
+		s := serving(t)
+		for _, state := range []wire.State{wire.Up, wire.Paused} {
+			if s.set(t, state, bad); s.applyDue() != "" || s.entry().State != wire.Up || s.entry().Error == "" {
+				t.Errorf("%s with the config %s: %+v", state, bad, s.entry())
+			}
+		}
+		if s.set(t, wire.Up, webConfig); s.applyDue() != "" || s.entry().Error != "" {
+			t.Errorf("after repairing %s: %+v", bad, s.entry())
+		}
+		if s.set(t, wire.Offline, bad); s.agents["a"].goal() != wire.Offline || s.entry().Error != "" {
+			t.Errorf("the config %s prevents a stop: %+v", bad, s.entry())
+		}
+	}
+}

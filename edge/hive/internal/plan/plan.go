@@ -232,7 +232,7 @@ func (p *Plan) setDesired(revision uint64, declared map[string]declaredAgent) {
 			p.resetForNewGoal(a)
 		}
 		if ok && d.state == "" {
-			a.changeError = "the declared state is invalid"
+			a.changeError = "the declared state or config is invalid"
 		}
 	}
 }
