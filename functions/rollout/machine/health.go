@@ -84,9 +84,11 @@ func (p *Pass) updateSkipReason(i int) {
 	h, obs := &p.Hives[i], &p.Sights[i]
 	// A rollback checks for other writers' changes itself, agent by agent, when it reaches the
 	// hive. So a hive that awaits its rollback is not skipped as Touched, and takes its turn within
-	// the failure budget like any other.
+	// the failure budget like any other. So does one whose unreadable declaration was repaired: a
+	// skipped hive gets no slot, so its rollback would wait for as long as it serves.
 	rollingBack := p.isReverting() && (h.Phase == Changed || h.Phase == SelectedForRollback)
-	if h.Left == Touched && rollingBack || h.Left == Unsupported && obs.supports(h.Needs) {
+	repaired := h.Left == Unreadable && obs.Barred != Unreadable
+	if (h.Left == Touched || repaired) && rollingBack || h.Left == Unsupported && obs.supports(h.Needs) {
 		h.Left, h.Failed = "", h.Failed && rollingBack
 	}
 	h.Inherited = h.Inherited && (h.Left == "" || !p.declarationBehind(i)) // a removed hive cannot recover

@@ -99,6 +99,7 @@ func (s simulation) show() string {
 //	start 5 {"max_off":2}  start a rollout over 5 hives; healthy_for defaults to 2s, deadline to 10s
 //	inherited h2           an earlier rollout left this hive unhealthy
 //	rewritten h2           its declaration is newer than the others
+//	repaired h2            its declaration was unreadable in the last pass, and is as before again
 //	old-replica            a replica that knows no slots saves the rollout
 //	no-since               reports omit the time of the last state change
 //	breaks h1 h2           give these hives a behavior
@@ -159,6 +160,9 @@ func (s *simulation) play(t *testing.T, line string) (hasResult bool) {
 	case words[0] == "rewritten":
 		n, _ := strconv.Atoi(words[1][1:])
 		s.hosts[n-1].revision++
+	case words[0] == "repaired":
+		n, _ := strconv.Atoi(words[1][1:])
+		s.hives[n-1].Left = Unreadable
 	case line == "old-replica":
 		s.HasSlots = false
 		for i := range s.hives {
