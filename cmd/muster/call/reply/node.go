@@ -33,7 +33,8 @@ func parse(n node, t reflect.Type, omit []string, depth int) node {
 	if kind != '{' && kind != '[' || n.isField("config") || depth == 0 {
 		return n
 	}
-	d := jsontext.NewDecoder(bytes.NewBuffer(n.raw))
+	// A reply shows a malformed agent as it was stored, so names may repeat.
+	d := jsontext.NewDecoder(bytes.NewBuffer(n.raw), jsontext.AllowDuplicateNames(true))
 	_, err := d.ReadToken()
 	for err == nil && d.PeekKind() != '}' && d.PeekKind() != ']' {
 		child := node{isMapEntry: t != nil && t.Kind() == reflect.Map}

@@ -33,6 +33,13 @@ web     no       3 h ago  a\x1b[2J\nb
 config  yes
 error   yes
 `},
+	"a repeated name hides nothing": {wire.History{}, `{"hive":"h1","changes":[{"revision":2,"agents":{"a":{"from":null,"to":{"state":"up","state":"offline"}}}},{"revision":1}]}`, `
+hive  h1
+
+REVISION  AGENTS
+2         a: to: up, offline
+1
+`},
 	"a history keeps its order": {wire.History{}, `{"hive":"h1","changes":[{"revision":18446744073709551615,"time":"2026-01-01T11:55:00Z","by":"UKEY",
 		"agents":{"a":{"from":{"state":"up"},"to":null}}},{"revision":9,"error_code":"CorruptRecord"}],"next":9}`, `
 hive  h1
