@@ -57,7 +57,7 @@ func TestHiveList_ShowsEveryState(t *testing.T) {
 		inSync := "list in sync " + cli.Release() + " role=web zone=b"
 		odd := "odd undeclared for 3 min, needs attention unknown unreadable the hive's record in " + wire.BucketLabels + " cannot be read; the hive has labels, but has never reported"
 		expectTable(t, run("", "hive list -o table"), head,
-			"corrupt out of sync for 3 min unknown the hive's record in "+wire.BucketReported+" cannot be read",
+			"corrupt out of sync for 3 min unknown the hive's record in "+wire.BucketReported+" cannot be read, and the hive has stopped reporting",
 			`gone silent for 3 min 1.2.3\x1b`,
 			"junk undeclared, needs attention unknown the hive's record in "+wire.BucketReported+" cannot be read; silent for 3 min",
 			labelled, inSync,
@@ -69,6 +69,47 @@ func TestHiveList_ShowsEveryState(t *testing.T) {
 		expectOutput(t, muster.Run("hive", "--nats", url, "list"), cli.OK,
 			`{"hive":"list","state":"in_sync","agents":1,"labels":{"role":"web","zone":"b"},"error":"","last_report":"`, `"state":"silent"`, `"since":"`, `"labels_unreadable":true`)
 		expectOutput(t, run("", "hive list --select="), cli.Usage, "--select")
+	})
+}
+
+func TestHiveList_DeadHivesAreShownAndCanBeRemoved(t *testing.T) {
+	t.Setenv("COLUMNS", "300")
+	natstest.FakeTime(t, func(t *testing.T) {
+		url := natstest.Start(t).URL()
+		muster.Serve(t, url)
+		run, nc := runWith("--nats", url), natstest.Connect(t, url)
+		for key, value := range map[string]string{
+			wire.BucketWanted + ".corrupt":   `{"agents":null}`,
+			wire.BucketReported + ".corrupt": `{}`,
+			wire.BucketReported + ".stray":   `{"agents":{"db":{"state":"up"}}}`,
+		} {
+			if _, err := nc.Request("$KV."+key, []byte(value), 30*time.Second); err != nil {
+				t.Fatal(err)
+			}
+		}
+		expectOutput(t, run("", "declare label --hives typo,stray,unlabelled --labels role=web"), cli.OK)
+		expectOutput(t, run("", "declare label unlabelled --remove role"), cli.OK)
+		expectOutput(t, run("", "declare status stray"), cli.Refused, "Give each running agent its config", "muster declare history stray")
+		<-time.After(3*time.Minute + time.Second)
+
+		const head = "HIVE STATE VERSION LABELS PROBLEM"
+		corrupt := "corrupt out of sync for 3 min unknown the hive's record in " + wire.BucketWanted + " cannot be read, and the hive has stopped reporting"
+		expectTable(t, run("", "hive list -o table"), head, corrupt,
+			"stray undeclared, needs attention unknown role=web its last report listed running agents that are not declared; silent for 3 min",
+			"typo undeclared for 3 min unknown role=web the hive has labels, but has never reported")
+
+		for _, hive := range []string{"stray", "typo"} {
+			remove := "declare remove " + hive + " --confirm " + hive
+			expectOutput(t, run("", remove), cli.Refused, "HiveNotDeclared", "use force")
+			expectOutput(t, run("", remove+" --force --id once"), cli.OK, `"changed":true`)
+			expectOutput(t, run("", remove+" --force"), cli.Refused, "HiveNotDeclared")
+		}
+		expectTable(t, run("", "hive list -o table"), head, corrupt)
+
+		// A retry keeps a newer label.
+		expectOutput(t, run("", "declare label typo --labels role=db"), cli.OK)
+		expectOutput(t, run("", "declare remove typo --confirm typo --force --id once"), cli.OK, `"changed":true`)
+		expectOutput(t, run("", "hive list --select role=db"), cli.OK, `"hive":"typo"`)
 	})
 }
 

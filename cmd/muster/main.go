@@ -38,7 +38,7 @@ type commands struct {
 	Server   serve.Server     `cmd:"" help:"Run a production node: NATS with TLS and users, and all functions."`
 	Serve    serve.Command    `cmd:"" help:"Serve functions on an existing NATS server or cluster."`
 	Sled     edge.Sled        `cmd:"" help:"Run on a sled: take part in the rack's trust quorum, start its agent and apply its network config."`
-	Hive     hiveCommands     `cmd:"" help:"Run on a hive: apply its declaration and report its state."`
+	Hive     hiveCommands     `cmd:"" help:"Run this machine as a hive: apply its declaration and report its state. To list the hives, run muster hive list."`
 	User     admin.User       `cmd:"" help:"Manage the users of muster server."`
 	Login    admin.Login      `cmd:"" help:"Enrol with a token, and save a NATS context."`
 	Backup   admin.Backup     `cmd:"" help:"Write all of Muster's data to one file, while it keeps running."`

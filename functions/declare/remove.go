@@ -33,6 +33,8 @@ type removal struct {
 	Labels uint64 `json:"labels"`
 	// Unconfirmed lists up to maxListedAgents agents whose destruction the hive has not confirmed.
 	Unconfirmed []string `json:"unconfirmed,omitempty"`
+	// Undeclared means that the hive had only a report or labels, so no marker is written.
+	Undeclared bool `json:"undeclared,omitzero"`
 }
 
 // planRemoval returns the removal for a hive that is still declared. It must run while the hive's
@@ -55,6 +57,25 @@ func (f *function) planRemoval(ctx context.Context, hive string, d *document, re
 	}
 	labels, err := f.labelsRevision(ctx, hive)
 	return removal{Labels: labels, Unconfirmed: listed}, err
+}
+
+// planUndeclaredRemoval returns the removal for a hive that has a report or labels, but no declaration:
+// a mistyped name, or a host that was retired before it was used. last is the latest revision of the
+// hive's key. If the hive has neither, planUndeclaredRemoval returns notDeclared.
+func (f *function) planUndeclaredRemoval(ctx context.Context, hive string, last uint64, force bool, notDeclared error) (removal, error) {
+	labels, err := f.labelsRevision(ctx, hive)
+	if err != nil {
+		return removal{}, err
+	}
+	switch report, err := store.Read(ctx, f.reportBucket, hive); {
+	case err != nil:
+		return removal{}, err
+	case report.Absent() && labels == 0:
+		return removal{}, notDeclared
+	case !force:
+		return removal{}, wire.Errorf(wire.HiveNotDeclared, "hive %s is not declared; use force to delete its report and labels, which stops no agent", hive)
+	}
+	return removal{Revision: last, Labels: labels, Undeclared: true}, nil
 }
 
 var errDestroying = errors.New("the hive is still destroying agents")
@@ -98,7 +119,9 @@ func (f *function) tryRemove(ctx context.Context, r *spec.Request[wire.RemoveHiv
 	result, err := f.declarations.UpdateAlone(ctx, hive, origin, func(d *document, at store.Position) (v store.Decision, err error) {
 		var plan removal
 		if at.Revision == 0 { // already removed, or never declared
-			plan, err = f.readRemoval(ctx, hive, at.Last)
+			if plan, err = f.readRemoval(ctx, hive, at.Last); err != nil && wire.AsError(err).Code == wire.HiveNotDeclared {
+				plan, err = f.planUndeclaredRemoval(ctx, hive, at.Last, r.Body.Force, err)
+			}
 		} else if err = checkRemovable(hive, d, r.Body.Force); err == nil {
 			plan, err = f.planRemoval(ctx, hive, d, at.Revision, r.Body.Force)
 			v = store.Decision{Removed: true, Header: plan.header()}
@@ -122,7 +145,7 @@ func (f *function) tryRemove(ctx context.Context, r *spec.Request[wire.RemoveHiv
 		e.Details = maps.Clone(cause.Details)
 		return nil, e.With("outcome", wire.Recorded) // Recorded: stored, but not finished
 	}
-	reply := wire.HiveRemoved{Hive: hive, Revision: marker, Changed: result.Changed}
+	reply := wire.HiveRemoved{Hive: hive, Revision: marker, Changed: result.Changed || plan.Undeclared}
 	if len(plan.Unconfirmed) > 0 {
 		reply.Unconfirmed = &plan.Unconfirmed
 		reply.Warning = fmt.Sprintf("the hive never confirmed destroying these agents, so they may still be running; "+
@@ -160,7 +183,7 @@ func (f *function) readRemoval(ctx context.Context, hive string, last uint64) (r
 	}
 	labels, _ := strconv.ParseUint(marker.First(wire.HeaderCELabels), 10, 64) // 0 if the header is missing
 	unconfirmed := strings.FieldsFunc(eventAttribute(marker, wire.HeaderCEUnconfirmed), func(r rune) bool { return r == ',' })
-	return removal{marker.Revision, labels, unconfirmed}, nil
+	return removal{Revision: marker.Revision, Labels: labels, Unconfirmed: unconfirmed}, nil
 }
 
 // removeReport deletes a hive's report, unless the hive has been declared again since the delete

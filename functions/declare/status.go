@@ -45,6 +45,9 @@ func addReportDetails(e *wire.Error, s wire.HiveStatus) error {
 	if s.AgeMS == nil {
 		return e
 	}
+	if len(s.Undeclared) > 0 {
+		e.Message += ". Give each running agent its config, or the hive stops it; muster declare history " + s.Hive + " shows earlier configs"
+	}
 	return e.With("age_ms", *s.AgeMS).With("features", append([]string{}, s.Features...)).
 		With("undeclared", append([]string{}, s.Undeclared[:min(len(s.Undeclared), maxListedAgents)]...))
 }

@@ -272,7 +272,7 @@ func (c *opCommand) hint(e *wire.ErrorBody, body requestBody) string {
 		// The field of an inverted flag was sent, so the request was not allowed to add the missing
 		// target.
 		if f.inverted && body[f.Name] != nil && e.Status == 404 {
-			return fmt.Sprintf("Use --%s to declare it.\n", f.flagName)
+			return fmt.Sprintf("Use --%s to declare it. Without a config, it runs no program.\n", f.flagName)
 		}
 		if !f.inverted && c.File == nil && e.Details["field"] == f.Name {
 			return fmt.Sprintf("See --%s: %s\n", f.flagName, f.help)

@@ -100,7 +100,7 @@ func (c *Census) Declare(r wire.Revision, d Declaration) {
 // readable is false if the value of r could not be decoded.
 func (c *Census) Label(r wire.Revision, all map[string]string, readable bool) {
 	var l *labels
-	if !r.Absent() {
+	if !r.Absent() && (len(all) > 0 || !readable) { // removing the last label leaves an empty record
 		l = &labels{storedAt: r.Time.UnixNano(), unreadable: !readable}
 		for key, value := range all {
 			if wire.ValidName(key) && wire.ValidName(value) { // a selector cannot name any other label

@@ -69,6 +69,9 @@ func (h *hive) found(now int64) wire.HiveFound {
 	if h.revision == 0 && h.report == nil {
 		f.Since = time.Unix(0, h.labels.storedAt).UTC()
 	}
+	if f.Error == "" && h.revision == 0 && h.report != nil && h.notice(now) == "" && h.notice(h.report.storedAt) == wire.NoticeRunningUndeclared {
+		f.Error = "its last report listed running agents that are not declared"
+	}
 	if f.Error == "" {
 		switch h.notice(now) {
 		case wire.NoticeRunningUndeclared:

@@ -15,6 +15,7 @@ type syncStatus struct {
 	status        string // wire.HiveInSync, HiveOff or HiveSilent
 	since         int64  // when the hive entered that status, in Unix ns; 0 if it is in sync
 	corruptBucket string // bucket in which a record of the hive cannot be decoded; "" for none
+	alsoSilent    bool   // a corrupt record decides the status, but the hive has also stopped reporting
 }
 
 // syncInput returns the hive-wide input for package fleet as of now, in Unix ns.
@@ -31,15 +32,16 @@ func (h *hive) syncInput(now int64) fleet.Hive {
 // corrupt record counts as out of sync.
 func (h *hive) evaluate(now int64, corruptLabels bool) syncStatus {
 	r, cause := h.report, h.syncInput(now).Check()
+	silent := r != nil && cause == fleet.Silent
 	switch {
 	case !h.desired.readable:
-		return syncStatus{wire.HiveOff, h.declaredAt, wire.BucketWanted}
+		return syncStatus{wire.HiveOff, h.declaredAt, wire.BucketWanted, silent}
 	case corruptLabels:
-		return syncStatus{wire.HiveOff, h.labels.storedAt, wire.BucketLabels}
+		return syncStatus{wire.HiveOff, h.labels.storedAt, wire.BucketLabels, silent}
 	case r == nil:
 		return syncStatus{status: wire.HiveSilent, since: h.declaredAt}
 	case !r.readable:
-		return syncStatus{wire.HiveOff, r.storedAt, wire.BucketReported}
+		return syncStatus{wire.HiveOff, r.storedAt, wire.BucketReported, silent}
 	case cause == fleet.Silent:
 		return syncStatus{status: wire.HiveSilent, since: r.storedAt}
 	}
@@ -114,6 +116,9 @@ func (h *hive) fleetLine(v syncStatus) wire.FleetLine {
 	switch {
 	case v.corruptBucket != "":
 		l.Code, l.Error = wire.CorruptRecord, "the hive's record in "+v.corruptBucket+" cannot be read"
+		if v.alsoSilent {
+			l.Error += ", and the hive has stopped reporting"
+		}
 	case h.report == nil:
 		l.Error = "the hive has never reported"
 	case v.status == wire.HiveOff:
