@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strconv"
 	"sync"
@@ -103,10 +104,12 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	}
 	version = cmp.Or(b.version, version) // a configured version overrides the function's
 	stats := &microStats{metrics: s.metrics, counters: map[string]*micro.EndpointStats{}}
+	metadata := map[string]string{"function": fn.Name, release.Key: release.Current, health.ReplicaKey: b.id}
+	maps.Copy(metadata, fn.Metadata)
 	svc, err := micro.AddService(b.link.NC, micro.Config{
 		Name: wire.Service(fn.Name), Version: version, Description: fn.Description,
 		QueueGroup:   wire.QueueGroup(fn.Name),
-		Metadata:     map[string]string{"function": fn.Name, release.Key: release.Current, health.ReplicaKey: b.id},
+		Metadata:     metadata,
 		StatsHandler: stats.collect,
 		ErrorHandler: func(_ micro.Service, err *micro.NATSError) {
 			s.log.Error("service subscription failed", "subject", err.Subject, "cause", err.Description)

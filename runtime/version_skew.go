@@ -12,6 +12,7 @@ import (
 
 	"muster/internal/ctxtime"
 	"muster/internal/release"
+	"muster/runtime/server"
 	"muster/wire"
 )
 
@@ -69,29 +70,46 @@ func (s *Service) logOlder(previous, current olderReplicas) {
 }
 
 // countOlder pings the function's micro service and counts the replies from older releases. ok is
-// false if the count is unusable: the ping could not be sent, ctx is done, or no replica replied,
-// not even this one.
+// false if no replica replied, not even this one.
 func (s *Service) countOlder(ctx context.Context, replies <-chan *nats.Msg, inbox string) (n olderReplicas, ok bool) {
-	if s.bus.link.NC.PublishRequest(wire.Ping(s.fn.Name), inbox, nil) != nil {
-		return nil, false
-	}
 	n = olderReplicas{}
+	replicas, err := s.bus.ping(ctx, s.fn.Name, replies, inbox)
+	for _, metadata := range replicas {
+		if name := release.Older(metadata); name != "" {
+			n[name]++
+		}
+	}
+	return n, err == nil && len(replicas) > 0
+}
+
+// Replicas returns the service metadata of each replica of a function that answers within half a
+// second. It returns none if the NATS user may not ping them.
+func (b *Bus) Replicas(ctx context.Context, function string) ([]map[string]string, error) {
+	defer b.link.ExpectDenied(wire.Ping(function), func() {})()
+	inbox, replies := b.link.NC.NewInbox(), make(chan *nats.Msg, 1024)
+	sub, err := b.link.NC.ChanSubscribe(inbox, replies)
+	if err != nil {
+		return nil, server.NotConnected().Because(err)
+	}
+	defer sub.Unsubscribe() //nolint:errcheck // fails only if the connection is closed
+	return b.ping(ctx, function, replies, inbox)
+}
+
+func (b *Bus) ping(ctx context.Context, function string, replies <-chan *nats.Msg, inbox string) (metadata []map[string]string, err error) {
+	if err := b.link.NC.PublishRequest(wire.Ping(function), inbox, nil); err != nil {
+		return nil, server.NotConnected().Because(err)
+	}
 	wait, cancel := context.WithTimeout(ctx, olderPollWait)
 	defer cancel()
 	for {
-		var m *nats.Msg
 		select {
-		case m = <-replies:
+		case m := <-replies:
+			// Skip the replies to earlier polls, and "no responders".
+			if replica := (micro.Ping{}); m.Subject == inbox && json.Unmarshal(m.Data, &replica) == nil {
+				metadata = append(metadata, replica.Metadata)
+			}
 		case <-wait.Done():
-			return n, ok && ctx.Err() == nil
-		}
-		if m.Subject != inbox || len(m.Data) == 0 { // from an earlier poll, or "no responders"
-			continue
-		}
-		var replica micro.Ping
-		// release.Older returns the name of the replica's release, or "" unless that is older.
-		if ok = true; json.Unmarshal(m.Data, &replica) == nil && release.Older(replica.Metadata) != "" {
-			n[release.Older(replica.Metadata)]++
+			return metadata, ctx.Err()
 		}
 	}
 }

@@ -101,7 +101,7 @@ type SecretLine struct {
 	Version string    `json:"version"` // random, so that it reveals nothing about the value
 	Set     time.Time `json:"set"`
 	By      string    `json:"by"`
-	Error   Code      `json:"error_code,omitempty"` // [CorruptRecord] if the record is unreadable
+	Error   Code      `json:"error_code,omitempty"` // [CorruptRecord] if the record is unreadable, or [SecretNotFound] if the value is
 
 	Outdated *SecretUsers `json:"outdated,omitzero"` // the users of older versions; nil if none are known
 	Warning  string       `json:"warning,omitzero"`  // describes Outdated, or says why it is unknown

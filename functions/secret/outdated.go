@@ -1,6 +1,7 @@
 package secret
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -105,7 +106,7 @@ func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err erro
 			finding := spec.Finding{Name: s.Secret, Grade: spec.InProgress, Detail: s.Warning, More: listCommand + " --names " + s.Secret}
 			switch {
 			case s.Error != "":
-				finding.State, finding.Grade, finding.Detail = "unreadable", spec.Faulty, "its record cannot be decoded"
+				finding.State, finding.Grade, finding.Detail = "unreadable", spec.Faulty, cmp.Or(s.Warning, "its record cannot be decoded")
 			case s.Outdated != nil:
 				finding.State, finding.Since = "not rolled out", s.Set
 			case s.Warning != "":

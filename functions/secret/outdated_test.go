@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"muster/functions/internal/references"
+	"muster/internal/seal"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/runtime/spec"
@@ -30,7 +31,7 @@ func withFixture(t *testing.T, test func(*fixture)) {
 			t.Fatal(err)
 		}
 		defer bus.Close(t.Context())
-		f := &fixture{newFunction(Deps{bus, log}), t, bus}
+		f := &fixture{newFunction(Deps{Bus: bus, Log: log}), t, bus}
 		time.Sleep(2 * time.Second) // the bus creates the buckets
 		test(f)
 	})
@@ -127,7 +128,7 @@ func TestCollectionKeepsWhatAHiveRuns(t *testing.T) {
 			})
 			f.must(err)
 			f.must(f.collect(f.t.Context()))
-			stored, err := store.Read(f.t.Context(), f.bucket, valueKey("db", old))
+			stored, err := store.Read(f.t.Context(), f.bucket, seal.ClearKey("db", old))
 			f.must(err)
 			return !stored.Absent()
 		}

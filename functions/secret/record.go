@@ -45,8 +45,6 @@ var codec = store.Codec[*record]{
 	},
 }
 
-func valueKey(name, id string) string { return "_value." + name + "." + id }
-
 func (r *record) add(v version) error {
 	if len(r.Versions) >= maxVersions {
 		return wire.Errorf(wire.TooLarge, "the secret has %d versions, which is the limit; unused ones are deleted after a day", len(r.Versions)).
@@ -73,11 +71,8 @@ func (r *record) age(inUse func(id string) bool, now time.Time) (expired []versi
 	return expired, changed
 }
 
-// valueDeletions returns the writes that purge the values of versions.
-func valueDeletions(name string, versions []version) (entries []store.Entry) {
-	for _, v := range versions {
-		header := map[string][]string{wire.HeaderKVOperation: {wire.KVPurge}, wire.HeaderRollup: {wire.RollupSubject}}
-		entries = append(entries, store.Entry{Key: valueKey(name, v.ID), Header: header, Unconditional: true, TTL: time.Minute})
-	}
-	return entries
+// purge returns the write that deletes a value.
+func purge(key string) store.Entry {
+	header := map[string][]string{wire.HeaderKVOperation: {wire.KVPurge}, wire.HeaderRollup: {wire.RollupSubject}}
+	return store.Entry{Key: key, Header: header, Unconditional: true, TTL: time.Minute}
 }

@@ -2,7 +2,8 @@
 // hives. Start with [New].
 //
 // A secret's record lists its versions, and each value is a further key of the same bucket. A config
-// names one version, so setting a secret changes no agent.
+// names one version, so setting a secret changes no agent. If the replicas have a key, the values are
+// sealed with it.
 //
 // A value leaves the bucket only in a reply to a hive whose declaration names its version. The
 // function therefore has no triggers, no events and no op that shows a value. Its errors never quote a
@@ -17,10 +18,12 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"muster/functions/internal/references"
 	"muster/internal/parallel"
+	"muster/internal/seal"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -31,6 +34,10 @@ import (
 type Deps struct {
 	Bus *runtime.Bus
 	Log *slog.Logger
+
+	Key *seal.Key // nil to store values in clear
+	// Replicas is how many replicas must have the key before existing values are sealed, if that is known.
+	Replicas int
 }
 
 type function struct {
@@ -38,11 +45,17 @@ type function struct {
 	records *store.Store[*record]
 	holders references.Holders
 	users   *references.Users
+	sealing sealing
+	log     *slog.Logger
 }
 
 func newFunction(deps Deps) *function {
-	f := &function{}
+	f := &function{log: deps.Log, sealing: sealing{key: deps.Key, replicas: deps.Replicas}}
+	if deps.Key != nil {
+		f.sealing.problem.Store(&notChecked)
+	}
 	if bus := deps.Bus; bus != nil {
+		f.sealing.list = bus.Replicas
 		f.bucket = bus.Bucket(spec.Secrets)
 		f.records = runtime.Store(f.bucket, codec)
 		f.holders = references.Holders{Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted), Reports: bus.Bucket(spec.Reported)}
@@ -59,8 +72,10 @@ func New(deps Deps) runtime.Function {
 		Name: wire.Secret, Version: "1.0.0", Description: "stores the secrets of agents", Added: true,
 		Glance:  statusSection,
 		Buckets: append([]runtime.Use{{Bucket: spec.Secrets, Writes: true}}, references.HolderUses()...),
-		Keys:    []runtime.Key{{Bucket: wire.BucketSecrets, Key: valueKey("*", "*"), Writes: true}},
-		Tasks:   []func(context.Context){references.Collector(deps.Log, f.collect)},
+		Keys:    []runtime.Key{{Bucket: wire.BucketSecrets, Key: seal.ClearKey("*", "*"), Writes: true}},
+		Asks:    []spec.Ask{{Function: wire.Secret, Subject: wire.Ping(wire.Secret)}},
+		Tasks:   []func(context.Context){references.Collector(deps.Log, f.collect), f.settleSealing},
+		Ready:   f.checkKey, Metadata: map[string]string{keyIDField: deps.Key.ID()},
 		AfterRestore: func(ctx context.Context, _ string) error { // keeps every version for another day
 			return f.age(ctx, func() (references.InUse, error) {
 				return references.InUse{references.Everything: {Holder: "a restore"}}, nil
@@ -96,23 +111,36 @@ func (f *function) set(ctx context.Context, r *runtime.Request[wire.Raw]) (any, 
 	} else if len(value) > wire.SecretMax {
 		return nil, store.TooLarge("the secret", len(value), wire.SecretMax)
 	}
+	isSealing, obstacle, err := f.beginSealing(ctx)
+	if err != nil {
+		return nil, err
+	} else if isSealing && r.Origin.Digest != "" {
+		r.Origin.Digest = f.sealing.key.Blind(r.Origin.Digest) // the idempotency record stores it
+	}
 	result, err := f.records.UpdateAlone(ctx, name, r.Origin, func(secret *record, _ store.Position) (v store.Decision, err error) {
 		if secret.Newest != "" {
-			stored, err := store.Read(ctx, f.bucket, valueKey(name, secret.Newest))
-			if err != nil || !stored.Absent() && bytes.Equal(stored.Value, value) {
+			newest, err := f.value(ctx, name, secret.Newest)
+			if err != nil && wire.AsError(err).Code != wire.SecretNotFound || bytes.Equal(newest, value) {
 				return v, err
 			}
 		}
 		if err := secret.add(version{ID: strings.ToLower(rand.Text()[:12]), Set: f.bucket.Now().UTC(), By: r.Origin.By}); err != nil {
 			return v, err
 		}
-		return store.Decision{Changed: true, With: []store.Entry{{Key: valueKey(name, secret.Newest), Value: value}}}, nil
+		entry := store.Entry{Key: seal.ClearKey(name, secret.Newest), Value: value}
+		if isSealing {
+			entry = f.sealed(name, secret.Newest, value)
+		}
+		return store.Decision{Changed: true, With: []store.Entry{entry}}, nil
 	})
 	if err != nil {
 		return nil, err
 	}
 	reply := wire.SecretChanged{Secret: name, Version: result.Doc.Newest, Changed: result.Changed}
 	reply.Outdated, reply.Warning = f.outdated(name, result.Doc, f.syncUsers(ctx, result.Doc))
+	if obstacle != "" {
+		reply.Warning = strings.TrimSuffix("the value is not sealed yet, because "+obstacle+"; "+reply.Warning, "; ")
+	}
 	return reply, nil
 }
 
@@ -129,7 +157,8 @@ func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (an
 		if holder := used.SecretHolder(name); holder != "" {
 			return v, wire.Errorf(wire.InUse, "secret %s is in use by %s", name, holder)
 		}
-		return store.Decision{Removed: true, With: valueDeletions(name, secret.Versions)}, nil
+		deletions, err := f.deletions(ctx, name, secret.Versions)
+		return store.Decision{Removed: true, With: deletions}, err
 	})
 	return wire.SecretChanged{Secret: name, Changed: result.Changed}, err
 }
@@ -153,10 +182,17 @@ func (f *function) list(ctx context.Context, r *runtime.Request[wire.SecretQuery
 	}
 	var page wire.Secrets
 	names, page.Next = runtime.CutPage(names, r.Body.After, limit)
+	var unreadable sync.Map // the names of the secrets whose newest value is lost
 	records, err := parallel.Map(ctx, names, func(ctx context.Context, name string) (*record, error) {
 		stored, err := f.records.View(ctx, name)
 		if err != nil && wire.AsError(err).Code == wire.CorruptRecord {
 			return nil, nil //nolint:nilnil // listed as corrupt below
+		} else if err != nil || stored.Doc.Newest == "" {
+			return stored.Doc, err
+		}
+		if _, err = f.value(ctx, name, stored.Doc.Newest); err != nil && wire.AsError(err).Code == wire.SecretNotFound {
+			unreadable.Store(name, true)
+			err = nil
 		}
 		return stored.Doc, err
 	})
@@ -171,6 +207,9 @@ func (f *function) list(ctx context.Context, r *runtime.Request[wire.SecretQuery
 			newest := secret.Versions[len(secret.Versions)-1]
 			line := wire.SecretLine{Secret: names[i], Version: newest.ID, Set: newest.Set, By: newest.By}
 			line.Outdated, line.Warning = f.outdated(names[i], secret, syncErr)
+			if _, isLost := unreadable.Load(names[i]); isLost {
+				line.Error, line.Warning = wire.SecretNotFound, "its value is missing, or is sealed with a lost key; run muster secret set "+names[i]
+			}
 			page.Secrets = append(page.Secrets, line)
 		}
 	}
@@ -183,16 +222,14 @@ func (f *function) fetch(ctx context.Context, r *runtime.Request[struct{}]) (any
 	if err := references.CheckDeclared(ctx, f.holders.Declarations, hive, references.SecretKey(name, id)); err != nil {
 		return nil, err
 	}
-	stored, err := store.Read(ctx, f.bucket, valueKey(name, id))
-	if err == nil && stored.Absent() {
-		err = wire.Errorf(wire.SecretNotFound, "version %s of secret %s is not stored; to use the newest, run muster app restart or muster declare restart", id, name)
-	}
-	return wire.Raw(stored.Value), err
+	value, err := f.value(ctx, name, id)
+	return wire.Raw(value), err
 }
 
-// collect deletes the old versions that have been unused for a day.
+// collect deletes the old versions that have been unused for a day. It also seals any value that was
+// being stored in clear when sealing began.
 func (f *function) collect(ctx context.Context) error {
-	return f.age(ctx, func() (references.InUse, error) { return f.holders.ScanForCollection(ctx) })
+	return errors.Join(f.age(ctx, func() (references.InUse, error) { return f.holders.ScanForCollection(ctx) }), f.sealAll(ctx))
 }
 
 // age updates the old versions of all secrets. It calls scan only if there are any.
@@ -209,7 +246,8 @@ func (f *function) age(ctx context.Context, scan func() (references.InUse, error
 				return v, nil
 			}
 			expired, changed := secret.age(func(id string) bool { return used.Holder(references.SecretKey(name, id)) != "" }, now)
-			return store.Decision{Changed: changed, With: valueDeletions(name, expired)}, nil
+			deletions, readErr := f.deletions(ctx, name, expired)
+			return store.Decision{Changed: changed, With: deletions}, readErr
 		})
 		if updateErr != nil && wire.AsError(updateErr).Code != wire.CorruptRecord {
 			return errors.Join(err, updateErr)

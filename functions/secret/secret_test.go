@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"muster/functions/internal/references"
+	"muster/internal/seal"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/runtime/store"
@@ -28,7 +29,7 @@ func TestVersions(t *testing.T) {
 		bus, err := runtime.Connect(runtime.Options{Dial: runtime.URL(natstest.Start(t).URL()), Log: log})
 		must(err)
 		defer bus.Close(ctx)
-		f := newFunction(Deps{bus, log})
+		f := newFunction(Deps{Bus: bus, Log: log})
 		time.Sleep(2 * time.Second) // the bus creates the buckets
 		set := func(value string) (wire.SecretChanged, error) {
 			reply, err := f.set(ctx, &runtime.Request[wire.Raw]{IDs: []string{"db"}, Body: wire.Raw(value)})
@@ -53,7 +54,7 @@ func TestVersions(t *testing.T) {
 			t.Helper()
 			var got []string
 			for _, id := range versions {
-				stored, err := store.First(ctx, f.bucket, valueKey("db", id)) // the oldest revision
+				stored, err := store.First(ctx, f.bucket, seal.ClearKey("db", id)) // the oldest revision
 				must(err)
 				got = append(got, string(stored.Value))
 			}

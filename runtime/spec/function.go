@@ -32,6 +32,7 @@ type Function struct {
 	Tasks       []func(context.Context) // goroutines that run for as long as it is served
 	Ready       func() []Check          // additional checks for /readyz; may be nil
 	Glance      *StatusSection          // its section of `muster status`; may be nil
+	Metadata    map[string]string       // additions to the metadata of its NATS micro service
 
 	// Inspects lists buckets of optional functions. The function's replicas report which of them hold
 	// records, so that `muster status` can tell a missing function from an unused one.

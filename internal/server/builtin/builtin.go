@@ -25,6 +25,7 @@ import (
 	"muster/functions/resolve/zone"
 	"muster/functions/rollout"
 	"muster/functions/secret"
+	"muster/internal/seal"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -40,6 +41,9 @@ type Process struct {
 	// Enrolled means that the NATS users are those of `muster server`, so requests carry the names
 	// of their senders' roles.
 	Enrolled bool
+
+	Key   *seal.Key // seals the values of secrets; may be nil
+	Nodes int       // the number of nodes of `muster server`; 0 for other commands
 }
 
 // table has one entry per function, in the order in which functions are listed everywhere:
@@ -91,7 +95,9 @@ var table = []entry{
 	}),
 	newEntry(app.New, func(p Process) app.Deps { return app.Deps{Bus: p.Bus, Log: p.Log} }),
 	newEntry(file.New, func(p Process) file.Deps { return file.Deps{Bus: p.Bus, Log: p.Log} }),
-	newEntry(secret.New, func(p Process) secret.Deps { return secret.Deps{Bus: p.Bus, Log: p.Log} }),
+	newEntry(secret.New, func(p Process) secret.Deps {
+		return secret.Deps{Bus: p.Bus, Log: p.Log, Key: p.Key, Replicas: p.Nodes}
+	}),
 	newEntry(registry.New, func(p Process) registry.Deps { return registry.Deps{Bus: p.Bus} }),
 }
 
@@ -119,7 +125,9 @@ func Serving(p Process, names []string) []runtime.Function {
 	var fns []runtime.Function
 	for _, f := range table {
 		if len(names) == 0 || slices.Contains(names, f.name) {
-			fns = append(fns, f.build(Process{p.Bus, p.Log.With("function", f.name), p.DNS, p.Enrolled}))
+			own := p
+			own.Log = p.Log.With("function", f.name)
+			fns = append(fns, f.build(own))
 		}
 	}
 	return fns
