@@ -267,3 +267,7 @@ func OneLine(s string) string {
 	}
 	return string(b)
 }
+
+// ByUnverified, followed by a user's name, is recorded as the author of a change if NATS has not
+// vouched for that name.
+const ByUnverified = "unverified:"

@@ -1,10 +1,10 @@
 package spec
 
 import (
-	"cmp"
 	"context"
 	"reflect"
 	"slices"
+	"strings"
 
 	"muster/runtime/payload"
 	"muster/runtime/store"
@@ -137,14 +137,9 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 	in.Read = !o.TakesRaw() // the body is decoded, so a later InvalidRequest error comes from the handler
 	r.Origin = store.Origin{RequestID: in.RequestID, Trace: in.trace, Cause: in.Cause, Trigger: in.Trigger, Hops: in.Hops}
 	if o.Changes {
-		r.Origin.By = cmp.Or(in.By, SenderOf(in.Header)) // the author: preset for a trigger, otherwise the NATS user
-		if name := in.First(wire.HeaderRollout); name != "" && r.Origin.By == "" && wire.ValidName(name) {
-			// The store combines only changes by the same author into one write. Naming the rollout as the
-			// author therefore keeps its changes separate from all others.
-			r.Origin.By, r.Origin.Cause = wire.ByRollout+name, wire.ByRollout+name
-		}
-		if name := in.First(wire.HeaderApp); name != "" && r.Origin.By == "" && wire.ValidName(name) {
-			r.Origin.By, r.Origin.Cause = wire.ByApp+name, wire.ByApp+name
+		r.Origin.By = in.Author()
+		if in.By == "" && (strings.HasPrefix(r.Origin.By, wire.ByRollout) || strings.HasPrefix(r.Origin.By, wire.ByApp)) {
+			r.Origin.Cause = r.Origin.By
 		}
 	}
 	if in.RequestID != "" && o.Changes {

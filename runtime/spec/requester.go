@@ -6,6 +6,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/internal/custom"
 	"muster/wire"
 )
 
@@ -18,6 +19,40 @@ const maxRequesterLen = 256
 // requesterCache maps recent values of the header that [SenderOf] reads to its results. All requests
 // from one connection have the same header, so this avoids most JSON decoding.
 var requesterCache Recent[string]
+
+// Author returns the name to record as the author of the request, or "" if there is none. A name that
+// the sender may have chosen begins with [wire.ByUnverified].
+func (in *Inbound) Author() string {
+	if in.By != "" {
+		return in.By
+	}
+	// The server sets the header when a request crosses between accounts. It then also replaces the
+	// reply subject with one that no client may use.
+	if sender := SenderOf(in.Header); sender != "" && strings.HasPrefix(in.Reply, importedReply) {
+		return sender
+	} else if sender != "" {
+		return wire.ByUnverified + sender
+	}
+	// The store combines only changes by the same author into one write, so these names also keep a
+	// rollout's changes separate from all others.
+	if name := in.First(wire.HeaderRollout); name != "" && wire.ValidName(name) {
+		return wire.ByRollout + name
+	} else if name := in.First(wire.HeaderApp); name != "" && wire.ValidName(name) {
+		return wire.ByApp + name
+	}
+	if rest, isAdmin := strings.CutPrefix(in.Reply, adminInbox); isAdmin {
+		if name, _, _ := strings.Cut(rest, "."); wire.ValidName(name) {
+			return wire.ByUnverified + "admin." + name
+		}
+	}
+	return ""
+}
+
+// Prefixes of reply subjects.
+var (
+	importedReply = strings.TrimSuffix(custom.ImportedReplies, ">")
+	adminInbox    = wire.Inbox(wire.Functions + ".admin.")
+)
 
 // SenderOf returns the sender of a request, according to the header [wire.HeaderRequestInfo]: the
 // NATS user's name, or its public key if it authenticates with a key or a JWT. It returns "" if the
