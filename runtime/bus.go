@@ -17,6 +17,7 @@ import (
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/runtime/watch"
+	"muster/wire"
 )
 
 // Options configure a [Bus], the process's connection to NATS.
@@ -40,6 +41,14 @@ type Options struct {
 	// Disk, if set, returns the state of the disk of the NATS server in this process, for the
 	// replica's health report.
 	Disk func() health.Disk
+
+	// Admit, if set, is called before each request for an op that changes state or is private, and
+	// rejects it by returning an error. It must not block.
+	Admit func() error
+	// Observe, if set, is called with the outcome of each request or trigger for an op that readers
+	// may not call, before that outcome is delivered. It may block, unless the op is hot or has failed
+	// before its handler ran.
+	Observe func(ctx context.Context, function string, op *Op, in *spec.Inbound, failure *wire.Error)
 }
 
 // Bus is a process's connection to NATS, together with the buckets and streams that the process uses
@@ -53,6 +62,8 @@ type Bus struct {
 	version  string
 	tracer   spec.Tracer
 	disk     func() health.Disk // nil unless NATS runs in this process
+	admit    func() error
+	observe  func(context.Context, string, *Op, *spec.Inbound, *wire.Error)
 	deferred deferredReplies    // replies waiting for a reconnect
 	budget   subscriptionBudget // limits the extra subscriptions of all functions
 
@@ -66,7 +77,7 @@ type Bus struct {
 // Connect returns a Bus that connects in the background. It does not wait for a server, and fails
 // only if the options are invalid.
 func Connect(o Options) (*Bus, error) {
-	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, disk: o.Disk, served: map[string]*Service{}}
+	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, disk: o.Disk, admit: o.Admit, observe: o.Observe, served: map[string]*Service{}}
 	l := link.New(o.Log, b.connectionChanged)
 	l.Custom = o.Custom
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)

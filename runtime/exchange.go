@@ -73,6 +73,11 @@ func (x *exchange) handle() error {
 	if x.service.fn.Acts(x.op) && x.ctx.expired(time.Now()) {
 		return errTooOld()
 	}
+	if admit := x.service.bus.admit; admit != nil && !in.Trigger && (x.op.Changes || x.op.Private) {
+		if err := admit(); err != nil {
+			return err
+		}
+	}
 	// Most inline handlers call done before Handle returns. Add an inline exchange to the deadline
 	// tracker only if its handler has not done so.
 	inline := x.runsInline()
@@ -105,6 +110,13 @@ func (x *exchange) done(reply any, err error) {
 	x.metrics.countPanic(err)
 	if !x.returned.CompareAndSwap(false, true) {
 		return
+	}
+	if observe := x.service.bus.observe; observe != nil && (x.op.Changes || x.op.Restricted || x.op.Private) {
+		var failure *wire.Error
+		if err != nil {
+			failure = x.requestOutcome(wire.AsError(err))
+		}
+		observe(&x.ctx, x.path, x.op, &x.in, failure)
 	}
 	if err != nil {
 		x.fail(err)

@@ -60,7 +60,7 @@ var helpGroups = []helpGroup{
 	}},
 	{"Servers", []helpLine{
 		{"server", "Run a production node: NATS and all functions"},
-		{"user", "Add, list and revoke the users of muster server"},
+		{"user", "Add, list, revoke and audit the users of muster server"},
 		{"backup", "Write all of Muster's data to one file"},
 	}},
 	{"With your own NATS", []helpLine{

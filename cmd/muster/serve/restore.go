@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"muster/cmd/muster/connection"
@@ -25,7 +26,7 @@ func afterRestore(ctx context.Context, n *node.Node) (err error) {
 	}
 	defer func() { err = errors.Join(err, connection.CloseBus(bus, time.Second)) }()
 	id := rand.Text() // not the backup's ID, because the same backup may be restored again later
-	for _, fn := range builtin.Serving(builtin.Process{Bus: bus, Log: n.Log}, nil) {
+	for _, fn := range builtin.Serving(builtin.Process{Bus: bus, Log: n.Log, Key: n.Key()}, nil) {
 		for deadline := time.Now().Add(afterRestoreTimeout); fn.AfterRestore != nil; {
 			// The first attempts fail until the bus has found the buckets.
 			err := fn.AfterRestore(ctx, id)
@@ -59,6 +60,12 @@ func restoreNotice(n *node.Node) string {
 `, taken, usersLine)
 	if pending := n.Restore.PendingTriggers(); pending > 0 {
 		text += fmt.Sprintf("- %d pending triggers were not run, because they may have run since. See: muster dead list\n", pending)
+	}
+	if lost := n.Restore.LostSecrets(); lost != nil {
+		text += "- These secrets are sealed with a secret that was not given. Set each again with muster secret set: " + strings.Join(lost, ", ") + "\n"
+	}
+	if warning := n.Restore.Warning(n.DropUsers); warning != "" {
+		text += "WARNING: " + warning + "\n"
 	}
 	return text
 }

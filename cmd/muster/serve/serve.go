@@ -25,7 +25,9 @@ import (
 	"muster/functions/resolve/zone"
 	"muster/internal/ctxtime"
 	"muster/internal/gctune"
+	"muster/internal/seal"
 	"muster/internal/server/builtin"
+	"muster/internal/server/pki"
 	"muster/runtime"
 	"muster/runtime/otlp"
 )
@@ -62,6 +64,8 @@ type processConfig struct {
 	http       cli.Address
 	dns        *zone.Server           // the DNS server for service discovery, or nil
 	nodeChecks func() []runtime.Check // readiness of the node of `muster server`; nil for other commands
+	nodes      int                    // the size of that node's cluster
+	key        *seal.Key              // nil to store secrets in clear
 }
 
 // startProcess connects to NATS, starts the HTTP endpoints and serves the functions. It does not
@@ -88,7 +92,7 @@ func startProcess(ctx context.Context, options runtime.Options, c processConfig,
 		reg.MustRegister(c.dns)
 		log.Info("dns", "address", c.dns.Addr())
 	}
-	p.fns = builtin.Serving(builtin.Process{Bus: bus, Log: log, DNS: c.dns, Enrolled: c.nodeChecks != nil}, c.functions)
+	p.fns = builtin.Serving(builtin.Process{Bus: bus, Log: log, DNS: c.dns, Enrolled: c.nodeChecks != nil, Key: c.key, Nodes: c.nodes}, c.functions)
 	// Only a function that accepts triggers has the permission to count the dead letters.
 	if slices.ContainsFunc(p.fns, func(fn runtime.Function) bool { return fn.Triggerable() }) {
 		reg.MustRegister(deadTriggersCollector{bus.Conn()})
@@ -169,6 +173,7 @@ type Command struct {
 	Zone      zone.Origin `default:"muster." placeholder:"ZONE" help:"DNS zone that --dns serves (default ${default})."`
 	Replicas  int         `default:"1" placeholder:"N" help:"Number of JetStream replicas for the buckets that this process creates, 1 to 5 (default ${default}). An existing bucket with fewer replicas is not changed, and /readyz reports it."`
 
+	SecretFile   string   `placeholder:"FILE" help:"A secret from muster server keygen, with which the values of muster secret are sealed. Give all replicas the same one, and keep a copy (default: values are stored in clear)."`
 	MaxFileStore byteSize `placeholder:"SIZE" help:"The max_file_store of the NATS servers, such as 10GB. A cluster does not report this limit to clients, so pass it to get a warning before storage is full."`
 }
 
@@ -185,6 +190,14 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	if c.Replicas < 1 || c.Replicas > 5 {
 		return cli.Exit(cli.Usage, errors.New("--replicas must be 1 to 5"))
 	}
+	config := processConfig{functions: c.Functions, http: c.HTTP}
+	if c.SecretFile != "" {
+		secret, err := pki.ReadSecret(c.SecretFile)
+		if err != nil {
+			return cli.Exit(cli.Usage, fmt.Errorf("--secret-file: %w", err))
+		}
+		config.key = seal.NewKey(secret)
+	}
 	log := cli.Log(std.Err)
 	dns, err := listenDNS(c.DNS, c.Zone, c.Functions) // nil without --dns; Close accepts nil
 	if err != nil {
@@ -197,7 +210,8 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer stopBoard()
 	options := runtime.Options{Dial: c.Dial, Replicas: c.Replicas, MaxFileStore: int64(c.MaxFileStore)}
-	p, err := startProcess(ctx, options, processConfig{functions: c.Functions, http: c.HTTP, dns: dns}, log)
+	config.dns = dns
+	p, err := startProcess(ctx, options, config, log)
 	switch {
 	case err != nil && ctx.Err() != nil: // a signal arrived during startup
 		log.Info("stopped during startup", "cause", err)

@@ -41,6 +41,8 @@ type serverRun struct {
 	Restore   string `placeholder:"FILE" help:"Begin with a backup from muster backup, or with standard input for -. Every node's store must be empty; one node needs the file."`
 	DropUsers bool   `help:"With --restore, discard the backup's users, so that all must enrol again. Use it if the secret is lost or has leaked."`
 
+	OldSecretFile string `placeholder:"FILE" help:"With --drop-users, the secret of the backup's cluster. It authenticates the backup, and keeps the values of its secrets."`
+
 	MaxFileStore byteSize    `default:"10GB" placeholder:"SIZE" help:"Disk space that the streams may use (default ${default})."`
 	HTTP         cli.Address `name:"http" placeholder:"ADDR" help:"Address for /livez, /readyz and /metrics (default 127.0.0.1:9464, or a free port if that is in use)."`
 	DNS          cli.Address `name:"dns" placeholder:"ADDR" help:"Address at which to answer DNS queries for services (default 127.0.0.1:9453, or a free port if that is in use)."`
@@ -122,6 +124,15 @@ func (c serverRun) nodeConfig(log *slog.Logger) (config node.Config, err error) 
 	config = node.Config{
 		Store: c.Store, SecretFile: c.SecretFile, MaxFileStore: int64(c.MaxFileStore), Log: log, DropUsers: c.DropUsers, AfterRestore: afterRestore,
 	}
+	if c.OldSecretFile != "" && c.Restore == "" {
+		return config, errors.New("--old-secret-file needs --restore")
+	} else if c.OldSecretFile != "" {
+		old, err := pki.ReadSecret(c.OldSecretFile)
+		if err != nil {
+			return config, fmt.Errorf("--old-secret-file: %w", err)
+		}
+		config.OldSecret = &old
+	}
 	if config.Members, err = node.ParseMembers(c.Host, c.Peers); err != nil {
 		return config, err
 	}
@@ -151,8 +162,8 @@ func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, sy
 		return err
 	}
 	defer stopBoard()
-	options := runtime.Options{Dial: n.Dial, Replicas: len(n.All), MaxFileStore: n.MaxFileStore, Disk: n.Disk}
-	p, err := startProcess(ctx, options, processConfig{http: c.HTTP, dns: dns, nodeChecks: n.Checks}, n.Log)
+	options := runtime.Options{Dial: n.Dial, Replicas: len(n.All), MaxFileStore: n.MaxFileStore, Disk: n.Disk, Admit: n.Admit, Observe: n.Observe}
+	p, err := startProcess(ctx, options, processConfig{http: c.HTTP, dns: dns, nodeChecks: n.Checks, key: n.Key(), nodes: len(n.All)}, n.Log)
 	if err != nil && ctx.Err() != nil {
 		return nil
 	} else if err != nil {

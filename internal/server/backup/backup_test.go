@@ -69,7 +69,7 @@ func TestRoundTrip(t *testing.T) {
 		time.Sleep(5 * time.Second)
 
 		var file bytes.Buffer
-		summary := must(Write(t.Context(), &file, nc, users.Page{Users: []users.User{{Role: "hive:h1"}}}))
+		summary := must(Write(t.Context(), &file, nc, Cluster{Directory: users.Page{Users: []users.User{{Role: "hive:h1"}}}}))
 		if summary != (Summary{Streams: 2, Messages: 5, Users: 1}) {
 			t.Errorf("summary %+v", summary)
 		}
@@ -120,7 +120,7 @@ func TestWrite_WhileKeysChange(t *testing.T) {
 			put(t.Context(), "hot", "newer", nil)
 			put(t.Context(), "hot", "newest", nil)
 		}}
-		must(Write(t.Context(), file, nc, users.Page{}))
+		must(Write(t.Context(), file, nc, Cluster{}))
 		_, stream := restored(t, file.Bytes())
 		if m, err := stream.GetLastMsgForSubject(t.Context(), "k.hot"); err != nil || string(m.Data) != "newest" {
 			t.Errorf("the hot key: %v", err)

@@ -2,7 +2,8 @@
 // cluster. Start with [Write], [Open] and [File.Restore].
 //
 // A backup is gzip-compressed JSON, with one record per line: a header, the users, each stream with
-// its messages, and an end record. Messages keep their sequence numbers and times, so revisions
+// its messages, the audit, and an end record. That holds a MAC of the SHA-256 of all earlier lines, if
+// the cluster has a secret. Messages keep their sequence numbers and times, so revisions
 // and history are the same after a restore.
 //
 // The package reads messages instead of using JetStream's snapshots. Their format differs between
@@ -14,21 +15,28 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/server/audit"
 	"muster/internal/server/pki"
 	"muster/internal/server/users"
 )
 
-// formatVersion changes if an older release could not restore the file.
-const formatVersion = 1
+// The format changes if an older release could not restore the file. A backup keeps the first one until
+// the cluster seals its secrets, so that a backup from the middle of an upgrade suits both releases.
+const (
+	formatClear  = 1
+	formatSealed = 2 // adds sealed values and the audit
+)
 
-// record is one line of a backup. Exactly one field is set.
+// record is one line of a backup. It has one of the fields up to End.
 type record struct {
 	Header  *Header                 `json:"muster_backup,omitempty"`
 	User    *users.User             `json:"user,omitempty"`
 	Stream  *jetstream.StreamConfig `json:"stream,omitempty"`   // begins a stream
 	Message *message                `json:"message,omitempty"`  // belongs to the latest stream
 	LastSeq *uint64                 `json:"last_seq,omitempty"` // ends a stream; its last message may be deleted
+	Audit   *audit.Stored           `json:"audit,omitempty"`
 	End     bool                    `json:"end,omitzero"`
+	MAC     []byte                  `json:"mac,omitempty"` // beside End
 }
 
 // Header describes a backup.
@@ -49,4 +57,7 @@ type message struct {
 }
 
 // Summary counts the contents of a backup.
-type Summary struct{ Streams, Messages, Users int }
+type Summary struct {
+	Streams, Messages, Users int
+	Authenticated            bool
+}

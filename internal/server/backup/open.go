@@ -3,16 +3,21 @@ package backup
 import (
 	"bufio"
 	"compress/gzip"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
+	"slices"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/reserve"
+	"muster/internal/seal"
+	"muster/internal/server/audit"
 	"muster/internal/server/users"
 )
 
@@ -20,9 +25,24 @@ import (
 type File struct {
 	Header
 	Users []users.User
+	Audit []audit.Stored
 
-	data    io.ReadSeeker
-	streams []*streamIndex
+	Authenticated bool // [File.Unlock] has checked the MAC
+	SealsClear    bool // the caller sets it to have [File.Restore] seal the values that are in clear
+
+	data        io.ReadSeeker
+	streams     []*streamIndex
+	digest, mac []byte
+
+	sealedWith  string            // the id in [seal.Marker]
+	newestKey   map[string]string // by secret, the id of the key that its last value needs
+	key, oldKey *seal.Key
+}
+
+// RestoredUsers returns the users that a restore keeps. Only the admins of the old nodes enrolled without a
+// token, and the new nodes create their own.
+func (f *File) RestoredUsers() []users.User {
+	return slices.DeleteFunc(slices.Clone(f.Users), func(u users.User) bool { return u.Token == "" })
 }
 
 // streamIndex holds what a restore must know about a stream before it sends the first message.
@@ -42,7 +62,10 @@ const (
 var errNotBackup = errors.New("the file is not a backup from muster backup")
 
 // reader reads the records of a backup.
-type reader struct{ lines *bufio.Scanner }
+type reader struct {
+	lines *bufio.Scanner
+	hash  hash.Hash // of the lines before the end record
+}
 
 // newReader reads a backup's header, from the start of data.
 func newReader(data io.Reader) (reader, Header, error) {
@@ -50,13 +73,13 @@ func newReader(data io.Reader) (reader, Header, error) {
 	if err != nil {
 		return reader{}, Header{}, errNotBackup
 	}
-	r := reader{bufio.NewScanner(text)}
+	r := reader{bufio.NewScanner(text), sha256.New()}
 	r.lines.Buffer(nil, maxLine)
 	switch first, err := r.next(); {
 	case err != nil || first.Header == nil || first.Header.ID == "":
 		return r, Header{}, errNotBackup
-	case first.Header.Version != formatVersion:
-		return r, Header{}, fmt.Errorf("the backup has format %d, and this release reads only format %d; use a newer muster", first.Header.Version, formatVersion)
+	case first.Header.Version != formatClear && first.Header.Version != formatSealed:
+		return r, Header{}, fmt.Errorf("the backup has format %d, and this release reads only formats up to %d; use a newer muster", first.Header.Version, formatSealed)
 	default:
 		return r, *first.Header, nil
 	}
@@ -70,7 +93,12 @@ func IsBackup(data io.Reader) bool {
 
 func (r reader) next() (rec record, err error) {
 	if r.lines.Scan() {
-		err = json.Unmarshal(r.lines.Bytes(), &rec)
+		if err = json.Unmarshal(r.lines.Bytes(), &rec); !rec.End {
+			r.hash.Write(r.lines.Bytes())
+			r.hash.Write([]byte{'\n'})
+		} else if rec.Header != nil || rec.User != nil || rec.Stream != nil || rec.Message != nil || rec.LastSeq != nil || rec.Audit != nil {
+			err = errors.New("the end record has other content") // which the MAC would not cover
+		}
 	} else {
 		err = io.ErrUnexpectedEOF
 	}
@@ -86,7 +114,7 @@ func Open(data io.ReadSeeker) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &File{Header: header, data: data}
+	f := &File{Header: header, data: data, newestKey: map[string]string{}}
 	damaged := func(err error) error { return fmt.Errorf("the backup is truncated or damaged: %w", err) }
 	var stream *streamIndex // nil between streams
 	for {
@@ -95,9 +123,12 @@ func Open(data io.ReadSeeker) (*File, error) {
 			return nil, damaged(err)
 		case stream == nil && rec.User != nil:
 			f.Users = append(f.Users, *rec.User)
+		case stream == nil && rec.Audit != nil:
+			f.Audit = append(f.Audit, *rec.Audit)
 		case stream == nil && rec.Stream != nil && isMusters(rec.Stream.Name):
 			stream = &streamIndex{config: *rec.Stream, keepFrom: map[string]uint64{}}
 		case stream != nil && rec.Message != nil && rec.Message.Seq > stream.state.LastSeq:
+			f.indexSecret(rec.Message)
 			if err := stream.add(rec.Message); err != nil {
 				return nil, fmt.Errorf("message %d of stream %s: %w", rec.Message.Seq, stream.config.Name, err)
 			}
@@ -112,6 +143,7 @@ func Open(data io.ReadSeeker) (*File, error) {
 			} else if err := r.lines.Err(); err != nil {
 				return nil, damaged(err)
 			}
+			f.digest, f.mac = r.hash.Sum(nil), rec.MAC
 			return f, nil
 		default:
 			return nil, damaged(errors.New("a record is out of place"))

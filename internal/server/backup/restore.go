@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -61,10 +62,16 @@ func (f *File) Restore(ctx context.Context, nc *nats.Conn, replicas int, storage
 		config.Replicas, config.Placement, config.Metadata = 1, nil, nil
 		config.MaxBytes = -1 // JetStream restores and replicates a stream only into unreserved space
 		log.Info("restoring a stream", "stream", config.Name, "messages", s.state.Msgs)
-		if err := s.restore(ctx, nc, config, r); err != nil {
+		if err := s.restore(ctx, nc, config, r, f.reseal); err != nil {
 			return fmt.Errorf("restore stream %s: %w", config.Name, err)
 		}
 		restored = append(restored, config)
+	}
+	for rec := (record{}); !rec.End && err == nil; {
+		rec, err = r.next()
+	}
+	if err != nil || !bytes.Equal(r.hash.Sum(nil), f.digest) {
+		return errors.Join(errors.New("the backup file has changed since it was checked"), err)
 	}
 	for _, config := range restored {
 		if replicas == 1 {
@@ -108,7 +115,7 @@ func deleteStreams(ctx context.Context, js jetstream.JetStream) (err error) {
 }
 
 // restore sends the reader's next stream through JetStream's restore API.
-func (s *streamIndex) restore(ctx context.Context, nc *nats.Conn, config jetstream.StreamConfig, r reader) error {
+func (s *streamIndex) restore(ctx context.Context, nc *nats.Conn, config jetstream.StreamConfig, r reader, edit func(*message)) error {
 	request := struct {
 		Config jetstream.StreamConfig `json:"config"`
 		State  server.StreamState     `json:"state"`
@@ -124,7 +131,7 @@ func (s *streamIndex) restore(ctx context.Context, nc *nats.Conn, config jetstre
 	chunks := chunkSender{ctx, nc, reply.DeliverSubject}
 	buffer := bufio.NewWriterSize(chunks, chunkSize)
 	compressor := s2.NewWriter(buffer, s2.WriterBlockSize(2*chunkSize), s2.WriterConcurrency(1))
-	if err := s.writeSnapshot(archive.NewWriter(compressor), r); err != nil {
+	if err := s.writeSnapshot(archive.NewWriter(compressor), r, edit); err != nil {
 		return err
 	}
 	if err := errors.Join(compressor.Close(), buffer.Flush()); err != nil {
@@ -135,7 +142,7 @@ func (s *streamIndex) restore(ctx context.Context, nc *nats.Conn, config jetstre
 
 // writeSnapshot converts the reader's next stream to nats-server's snapshot format: the stream's
 // state, its messages, and an empty entry.
-func (s *streamIndex) writeSnapshot(w *archive.Writer, r reader) error {
+func (s *streamIndex) writeSnapshot(w *archive.Writer, r reader, edit func(*message)) error {
 	write := func(h archive.Header, header, data []byte) error {
 		h.HeaderSize, h.PayloadSize = int64(len(header)), int64(len(data))
 		if err := w.WriteHeader(&h); err != nil {
@@ -156,7 +163,7 @@ func (s *streamIndex) writeSnapshot(w *archive.Writer, r reader) error {
 		case rec.LastSeq != nil:
 			return errors.Join(write(archive.Header{}, nil, nil), w.Flush())
 		case m != nil && m.Seq >= s.keepFrom[m.Subject]:
-			if custom.IsEventStream(s.config.Name) {
+			if edit(m); custom.IsEventStream(s.config.Name) {
 				m.Header = withoutSourceIdentity(m.Header)
 			}
 			err = write(archive.Header{Name: m.Subject, Sequence: m.Seq, Timestamp: m.Time.UnixNano()}, m.Header, m.Data)

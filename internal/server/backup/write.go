@@ -6,6 +6,7 @@ import (
 	"compress/gzip"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +21,8 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/flow"
+	"muster/internal/seal"
+	"muster/internal/server/audit"
 	"muster/internal/server/users"
 	"muster/runtime/server"
 	"muster/wire"
@@ -27,10 +30,17 @@ import (
 
 const requestTimeout = 10 * time.Second
 
+// Cluster is the part of a backup that comes from the nodes of `muster server`. It is the zero value for
+// other NATS servers, and has no functions if the node runs an earlier release.
+type Cluster struct {
+	Directory users.Page
+	ReadAudit func(audit.Query) (audit.Page, error)
+	Sign      func(users.SignRequest) (mac []byte, err error)
+}
+
 // Write writes a backup of the account that nc is connected to, while Muster keeps running. It
-// contains every change that was acknowledged before the call. directory is the zero value if the
-// servers are not run by `muster server`.
-func Write(ctx context.Context, out io.Writer, nc *nats.Conn, directory users.Page) (Summary, error) {
+// contains every change that was acknowledged before the call.
+func Write(ctx context.Context, out io.Writer, nc *nats.Conn, cluster Cluster) (Summary, error) {
 	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(requestTimeout))
 	if err != nil {
 		return Summary{}, err
@@ -39,10 +49,17 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, directory users.Pa
 	if err != nil {
 		return Summary{}, err
 	}
+	header := Header{formatClear, rand.Text(), time.Now().UTC(), cluster.Directory.Pin}
+	if isSealed, err := hasMarker(ctx, nc, streams); err != nil {
+		return Summary{}, err
+	} else if isSealed {
+		header.Version = formatSealed
+	}
 	compressor, _ := gzip.NewWriterLevel(out, gzip.BestSpeed) // the level is valid
-	w := &writer{js: js, encoder: json.NewEncoder(compressor), copied: map[string]uint64{}}
-	w.emit(record{Header: &Header{formatVersion, rand.Text(), time.Now().UTC(), directory.Pin}})
-	for _, u := range directory.Users {
+	digest := sha256.New()
+	w := &writer{js: js, encoder: json.NewEncoder(io.MultiWriter(compressor, digest)), copied: map[string]uint64{}}
+	w.emit(record{Header: &header})
+	for _, u := range cluster.Directory.Users {
 		if w.emit(record{User: &u}); u.Revoked == nil {
 			w.Users++
 		}
@@ -52,8 +69,38 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, directory users.Pa
 			return Summary{}, fmt.Errorf("back up stream %s: %w", s.Config.Name, err)
 		}
 	}
-	w.emit(record{End: true})
+	if cluster.ReadAudit != nil && header.Version == formatSealed {
+		if err := audit.Merge(audit.OwnSources(), audit.Filter{}, cluster.ReadAudit, w.copyAudit); err != nil {
+			return Summary{}, fmt.Errorf("back up the audit: %w", err)
+		}
+	}
+	end := record{End: true}
+	if w.Authenticated = cluster.Sign != nil; w.Authenticated && w.err == nil {
+		if end.MAC, err = cluster.Sign(users.SignRequest{ID: header.ID, Digest: digest.Sum(nil)}); err != nil {
+			return Summary{}, fmt.Errorf("authenticate the backup: %w", err)
+		}
+	}
+	w.emit(end)
 	return w.Summary, errors.Join(w.err, compressor.Close())
+}
+
+// hasMarker reports whether the cluster seals its secrets.
+func hasMarker(ctx context.Context, nc *nats.Conn, streams []*jetstream.StreamInfo) (bool, error) {
+	name := wire.BucketStream(wire.BucketSecrets)
+	if !slices.ContainsFunc(streams, func(s *jetstream.StreamInfo) bool { return s.Config.Name == name }) {
+		return false, nil
+	}
+	m, err := getMessage(ctx, nc, name, server.GetRequest{NextFor: secretsPrefix + seal.Marker, Seq: 1})
+	if err != nil {
+		return false, fmt.Errorf("read stream %s: %w", name, err)
+	}
+	return m != nil, nil
+}
+
+func (w *writer) copyAudit(source string, e audit.Entry) error {
+	class, _ := audit.ClassOf(source)
+	w.emit(record{Audit: &audit.Stored{Class: class, Entry: e}})
+	return w.err
 }
 
 // copyFirst lists the streams whose messages refer to the contents of other streams, or are about
@@ -170,10 +217,14 @@ func (w *writer) getEach(ctx context.Context, stream string, last uint64, visit 
 
 // nextMessage asks a stream's leader for the first message after seq. It returns nil if there is none.
 func nextMessage(ctx context.Context, nc *nats.Conn, stream string, seq uint64) (*message, error) {
+	return getMessage(ctx, nc, stream, server.GetRequest{NextFor: ">", Seq: seq + 1})
+}
+
+func getMessage(ctx context.Context, nc *nats.Conn, stream string, request server.GetRequest) (*message, error) {
 	ctx, cancel := flow.WithSilence(ctx, nc, requestTimeout)
 	defer cancel()
 	var got server.GetReply
-	switch err := requestJSON(ctx, nc, wire.APIMessageGet(stream), server.GetRequest{NextFor: ">", Seq: seq + 1}, &got); {
+	switch err := requestJSON(ctx, nc, wire.APIMessageGet(stream), request, &got); {
 	case err != nil:
 		return nil, cmp.Or(context.Cause(ctx), err)
 	case got.Error == nil:

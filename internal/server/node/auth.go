@@ -1,12 +1,16 @@
 package node
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +18,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nkeys"
 
+	"muster/internal/server/audit"
 	"muster/internal/server/role"
 	"muster/internal/server/users"
 	"muster/runtime"
@@ -34,6 +39,9 @@ type authenticator struct {
 	own map[string]login
 
 	admitting atomic.Bool // the node has started, so users may connect
+	// fencedUntil is set while the node catches up after it was stale; see [Node.fenceIfStale].
+	fencedUntil atomic.Pointer[time.Time]
+	audit       atomic.Pointer[audit.Recorder] // nil until the node has joined its cluster
 
 	// mu guards the fields below. A connection is recorded under the same lock as its key is looked
 	// up, or a concurrent revocation could miss it.
@@ -53,6 +61,11 @@ type login struct {
 }
 
 var everything = runtime.Permissions{Publish: []string{">"}, Subscribe: []string{">"}}
+
+// requestConnections names the connections of the commands that need no more than the other roles can
+// reach. An admin's are placed in the callers' account, because NATS names the sender only of a request
+// that crosses between accounts.
+var requestConnections = []string{"muster call", "muster watch", "muster status", "muster completion"}
 
 func loginOf(r role.Role) login {
 	return login{name: r.User(), account: r.Account(), permissions: r.Permissions()}
@@ -78,6 +91,12 @@ func (a *authenticator) rejectWhileStarting(*tls.ClientHelloInfo) (*tls.Config, 
 func (a *authenticator) Check(c server.ClientAuthentication) bool {
 	l, problem := a.authenticate(c)
 	if problem != "" {
+		e := audit.Entry{Action: "nats.connect", Result: audit.Refused + ": no valid key"}
+		if l.name != "" {
+			e.User, e.Result = l.name, audit.Refused+": revoked"
+		}
+		e.Target, _, _ = net.SplitHostPort(fmt.Sprint(c.RemoteAddress()))
+		a.record(context.Background(), audit.Refusal, e, "")
 		if a.logged.isNew(problem, time.Now()) {
 			a.log.Warn("connection rejected", "remote", c.RemoteAddress(), "cause", problem)
 		}
@@ -87,6 +106,10 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 	if err != nil || len(l.permissions.Publish) == 0 { // NATS takes an empty list to allow everything
 		a.log.Error("connection rejected", "user", l.name, "cause", "its role has no account or no permissions")
 		return false
+	}
+	if l.account == role.AccountInside && strings.HasPrefix(l.name, role.Admin+".") {
+		// Whatever an admin does to the streams bypasses the functions, so the audit has only this entry.
+		a.record(context.Background(), audit.Read, audit.Entry{User: l.name, Action: "nats.connect", Target: c.GetOpts().Name, Result: audit.OK}, "")
 	}
 	permissions := &server.Permissions{
 		Publish:   &server.SubjectPermission{Allow: l.permissions.Publish, Deny: l.permissions.Deny},
@@ -117,7 +140,7 @@ func (a *authenticator) authenticate(c server.ClientAuthentication) (l login, pr
 		p := runtime.Permissions{Publish: []string{users.Subject(users.OpEnrol, key)}, Subscribe: []string{users.EnrolInbox(key) + ".>"}}
 		return login{"enrol", accountEnrol, p, time.Now().Add(enrolLifetime)}, ""
 	}
-	a.mu.Lock()
+	a.lockUnfenced()
 	user, isKnown := a.directory.User(key)
 	if isKnown {
 		a.connections[c.GetID()] = key
@@ -128,15 +151,17 @@ func (a *authenticator) authenticate(c server.ClientAuthentication) (l login, pr
 	case !isKnown:
 		return l, "unknown key " + key
 	case user.Revoked != nil:
-		return l, "user " + user.Role + " was revoked"
+		return login{name: a.userName(key)}, "user " + user.Role + " was revoked"
 	case err != nil:
 		return l, "this release does not know the role " + user.Role
 	case r.Kind == role.Admin && connectionName == users.AdminConnection:
 		p := runtime.Permissions{Publish: []string{wire.APIUserInfo}, Subscribe: []string{r.Inbox() + ".>"}}
-		for _, op := range []string{users.OpAdd, users.OpRevoke, users.OpAccess, users.OpList} {
+		for _, op := range users.AdminOps {
 			p.Publish = append(p.Publish, users.Subject(op, key))
 		}
 		return login{name: r.User(), account: accountUsers, permissions: p}, ""
+	case r.Kind == role.Admin && slices.Contains(requestConnections, connectionName):
+		return login{name: r.User(), account: role.AccountOutside, permissions: everything}, ""
 	}
 	r.Grants = user.Access
 	return loginOf(r), ""

@@ -37,20 +37,29 @@ func (r *recentLog) add(seq uint64, entry []byte) {
 	delete(r.entries, seq-recentEntries)
 }
 
-// get serves opEntry. It returns nil if the node does not have the entry.
-func (r *recentLog) get(_ context.Context, _ string, seq uint64) (json.RawMessage, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.entries[seq], nil
+// entry serves opEntry. It returns nil if the node has not applied the entry, and [users.NotFound] if
+// that was too long ago.
+func (l *usersLog) entry(_ context.Context, _ string, seq uint64) (json.RawMessage, error) {
+	applied := l.applied.Load()
+	l.recent.mu.Lock()
+	defer l.recent.mu.Unlock()
+	entry := l.recent.entries[seq]
+	if entry == nil && seq <= applied {
+		return nil, &users.Refusal{Reason: users.NotFound, Message: "the entry is not recent"}
+	}
+	return entry, nil
 }
 
 // followPeer applies the entries that a peer has and this node lacks, until the node stops.
 func (n *Node) followPeer(peer int) {
 	for n.running.Err() == nil {
-		seq := n.log.applied.Load() + 1
-		ctx, cancel := context.WithTimeout(n.running, logTimeout)
+		asked, seq := time.Now(), n.log.applied.Load()+1
+		ctx, cancel := context.WithTimeout(n.running, 2*logTimeout)
 		entry, err := users.Request[json.RawMessage](ctx, n.usersConn, peerSubject(opEntry, peer), seq)
 		cancel()
+		if err == nil && entry == nil {
+			n.confirm(asked)
+		}
 		// The poll of the log reports errors, and saves the entry.
 		if err != nil || entry == nil || n.log.apply(seq, entry) != nil {
 			ctxtime.Sleep(n.running, gossipInterval)

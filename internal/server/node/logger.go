@@ -19,6 +19,7 @@ type serverLogger struct {
 	logged recentMessages
 	fatal  chan string // receives the first fatal message
 
+	onError     func(message string)
 	writeFailed func(message string)
 	hasFailed   atomic.Bool // writeFailed has been called
 }
@@ -59,6 +60,7 @@ func (l *serverLogger) Warnf(f string, v ...any) { l.write(slog.LevelWarn, fmt.S
 
 func (l *serverLogger) Errorf(f string, v ...any) {
 	message := fmt.Sprintf(f, v...)
+	l.onError(message)
 	if writeError.MatchString(f) {
 		l.hasFailed.Store(true)
 		l.writeFailed(message)

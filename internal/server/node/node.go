@@ -3,8 +3,8 @@
 //
 // Every node holds the cluster's secret, from which package pki derives its certificate. The users
 // are a replicated log, whose rules are in package users. A node authenticates from its own copy of
-// that log, so users can connect without a quorum, and a node that is cut off applies a revocation
-// only when it catches up.
+// that log, so users can connect without a quorum, and a node that is cut off accepts no change
+// until it has caught up.
 package node
 
 import (
@@ -24,8 +24,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/semaphore"
 
+	"muster/internal/seal"
+	"muster/internal/server/audit"
 	"muster/internal/server/backup"
 	"muster/internal/server/enrol"
+	"muster/internal/server/pki"
 	"muster/internal/server/role"
 	"muster/internal/server/users"
 )
@@ -44,6 +47,7 @@ type Config struct {
 	OnSetup func(cause error)
 
 	Restore      *backup.File                       // nil unless a new cluster begins with a backup
+	OldSecret    *pki.Secret                        // of the backup's cluster, if that differs; may be nil
 	DropUsers    bool                               // do not restore the backup's users
 	Streams      []jetstream.StreamConfig           // settings for the restored streams
 	AfterRestore func(context.Context, *Node) error // runs before any user or function can see them
@@ -64,6 +68,9 @@ type Node struct {
 	// functions' account.
 	usersConn, enrolConn, insideConn *nats.Conn
 	functionsKey                     enrol.Key
+
+	audit       *audit.Recorder
+	confirmedAt atomic.Pointer[time.Time] // see [Node.isStale]
 
 	restoring atomic.Bool           // this node is restoring, or has restored, the backup
 	followErr atomic.Pointer[error] // result of the last poll of the users log
@@ -128,7 +135,7 @@ func (n *Node) start() error {
 		return err
 	}
 	n.auth.srv, n.functionsKey = n.srv, keys[3]
-	if err := startNATS(n.srv, n.Log, n.disk.fail); err != nil {
+	if err := startNATS(n.srv, n.Log, n.disk.fail, n.auth.recordViolation); err != nil {
 		return err
 	}
 	n.auth.read(func(d *users.Directory) { n.auth.importFunctions(d.Users) })
@@ -141,6 +148,7 @@ func (n *Node) start() error {
 	if n.log.js, err = jetstream.New(n.usersConn); err != nil {
 		return err
 	}
+	n.audit = audit.NewRecorder(n.log.js, len(n.All), n.Log)
 	if err := n.checkStorage(); err != nil {
 		return err
 	}
@@ -171,6 +179,9 @@ func (n *Node) dial(key enrol.Key, options ...nats.Option) (*nats.Conn, error) {
 // URL returns the URL at which clients reach the node.
 func (n *Node) URL() string { return "tls://" + n.self().String() }
 
+// Key returns the key that seals the values of secrets.
+func (n *Node) Key() *seal.Key { return seal.NewKey(n.store.secret) }
+
 // HasRestored reports whether this process has restored the backup.
 func (n *Node) HasRestored() bool { return n.restoring.Load() }
 
@@ -182,6 +193,9 @@ const stopTimeout = 15 * time.Second
 func (n *Node) Stop() {
 	n.stop()
 	n.tasks.Wait()
+	if n.audit != nil {
+		n.audit.Close()
+	}
 	for _, nc := range []*nats.Conn{n.usersConn, n.enrolConn, n.insideConn} {
 		if nc != nil {
 			nc.Close()

@@ -64,6 +64,7 @@ func (n *Node) natsOptions() (*server.Options, error) {
 	if len(n.All) == 1 {
 		return o, nil
 	}
+	routeTLS.VerifyConnection = n.fenceIfStale
 	o.Cluster.Name = "muster"
 	o.Cluster.Host, o.Cluster.Port, o.Cluster.Advertise = n.Listen.Host, n.Listen.route().Port, n.self().route().String()
 	o.Cluster.TLSConfig, o.Cluster.TLSTimeout = routeTLS, tlsTimeout.Seconds()

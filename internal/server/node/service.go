@@ -22,9 +22,10 @@ import (
 
 // Operations between nodes. Their subjects end in the receiver's index instead of a key.
 const (
-	opHello = "hello" // answered with a hello
-	opEntry = "entry" // the body is a sequence of the users log, answered with that entry if it is recent
-	opReach = "reach" // the body is a sequence of the users log, which the receiver applies and saves
+	opHello  = "hello"  // answered with a hello
+	opEntry  = "entry"  // the body is a sequence of the users log, answered with that entry if it is recent
+	opReach  = "reach"  // the body is a sequence of the users log, which the receiver applies and saves
+	opBehind = "behind" // the body is a sequence of the users log; see [Node.behind]
 )
 
 // confirmTimeout is how long a node waits for the others to apply a change.
@@ -39,7 +40,8 @@ func peerSubject(op string, index int) string { return users.Subject(op, fmt.Spr
 func (n *Node) servePeers() error {
 	return errors.Join(
 		handle(n, n.usersConn, peerSubject(opHello, n.Self), n.hello),
-		handle(n, n.usersConn, peerSubject(opEntry, n.Self), n.log.recent.get),
+		handle(n, n.usersConn, peerSubject(opEntry, n.Self), n.log.entry),
+		handle(n, n.usersConn, peerSubject(opBehind, n.Self), n.behind),
 		handle(n, n.usersConn, peerSubject(opReach, n.Self), func(ctx context.Context, _ string, seq uint64) (bool, error) {
 			return true, n.log.reach(ctx, seq)
 		}),
@@ -53,6 +55,8 @@ func (n *Node) serveUsers() error {
 		handle(n, n.usersConn, users.Subject(users.OpRevoke, "*"), n.revoke),
 		handle(n, n.usersConn, users.Subject(users.OpAccess, "*"), n.setAccess),
 		handle(n, n.usersConn, users.Subject(users.OpList, "*"), n.list),
+		handle(n, n.usersConn, users.Subject(users.OpAudit, "*"), n.readAudit),
+		handle(n, n.usersConn, users.Subject(users.OpSign, "*"), n.signBackup),
 		handle(n, n.enrolConn, users.Subject(users.OpEnrol, "*"), n.enrol),
 		n.usersConn.Flush(), n.enrolConn.Flush(),
 	)
@@ -118,7 +122,7 @@ func (n *Node) commitAs(ctx context.Context, key string, decide func(d *users.Di
 
 func (n *Node) add(ctx context.Context, key string, r users.AddRequest) (users.Cluster, error) {
 	by, _, err := n.commitAs(ctx, key, func(d *users.Directory, by string) (users.Change, error) { return d.Add(r, by, time.Now().UTC()) })
-	if err == nil {
+	if n.recordUsersOp(ctx, key, "user.add", strings.TrimSpace(r.Role+" "+r.Access.Flags()), r.Hash, err); err == nil {
 		n.Log.Info("token created", "user", r.Role, "by", by)
 	}
 	return n.cluster(), err
@@ -126,20 +130,20 @@ func (n *Node) add(ctx context.Context, key string, r users.AddRequest) (users.C
 
 func (n *Node) revoke(ctx context.Context, key string, r users.RevokeRequest) (users.Revoked, error) {
 	by, seq, err := n.commitAs(ctx, key, func(d *users.Directory, by string) (users.Change, error) { return d.Revoke(r, by, time.Now().UTC()) })
-	if err != nil {
+	if n.recordUsersOp(ctx, key, "user.revoke", r.Name, r.ID, err); err != nil {
 		return users.Revoked{}, err
 	}
 	n.Log.Info("revoked", "user", r.Name, "by", by)
-	return n.propagate(ctx, seq), nil
+	return n.propagateRevocation(ctx, seq), nil
 }
 
 func (n *Node) setAccess(ctx context.Context, key string, r users.AccessRequest) (users.Revoked, error) {
 	by, seq, err := n.commitAs(ctx, key, func(d *users.Directory, _ string) (users.Change, error) { return d.SetAccess(r) })
-	if err != nil {
+	if n.recordUsersOp(ctx, key, "user.grant", strings.TrimSpace(r.Role+" "+r.Access.Flags()), r.ID, err); err != nil {
 		return users.Revoked{}, err
 	}
 	n.Log.Info("grants replaced", "user", r.Role, "grants", r.Access.Flags(), "by", by)
-	return n.propagate(ctx, seq), nil
+	return n.propagateRevocation(ctx, seq), nil
 }
 
 func (n *Node) list(ctx context.Context, _ string, r users.ListRequest) (p users.Page, err error) {
@@ -183,6 +187,11 @@ func (n *Node) enrol(ctx context.Context, key string, r users.EnrolRequest) (rep
 		user, c, err = d.Enrol(r, key, hasRecords, time.Now().UTC())
 		return c, err
 	})
+	if err == nil {
+		n.recordUsersOp(ctx, key, "user.enrol", users.TokenPrefix+user.Token, key, nil)
+	} else if users.AsRefusal(err).Reason != users.Unavailable { // anyone can send this request
+		n.recordUsersOp(ctx, key, "user.enrol", "", "", err)
+	}
 	if err == nil && user.PendingLabels != nil {
 		err = n.label(ctx, user)
 	}

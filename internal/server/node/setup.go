@@ -11,6 +11,7 @@ import (
 
 	"muster/internal/ctxtime"
 	"muster/internal/exit"
+	"muster/internal/server/audit"
 	"muster/internal/server/enrol"
 	"muster/internal/server/role"
 	"muster/internal/server/users"
@@ -29,10 +30,11 @@ type hello struct {
 	Restoring   bool     `json:"restoring,omitzero"`
 
 	MaxFileStore int64 `json:"max_file_store,omitzero"`
+	Seals        bool  `json:"seals,omitzero"` // the node's release can read sealed values
 }
 
 func (n *Node) hello(context.Context, string, struct{}) (hello, error) {
-	h := hello{Nodes: n.addresses(), Restoring: n.restoring.Load(), MaxFileStore: n.MaxFileStore}
+	h := hello{Nodes: n.addresses(), Restoring: n.restoring.Load(), MaxFileStore: n.MaxFileStore, Seals: true}
 	n.auth.read(func(d *users.Directory) { h.Initialized, h.Restored = d.Initialized, d.Restored })
 	if n.Restore != nil {
 		h.Backup = n.Restore.ID
@@ -101,6 +103,8 @@ func (n *Node) Join(ctx context.Context) error {
 		return exit.With(exit.Usage, errors.New("the cluster already has data, so nothing was restored; omit --restore to join it, or empty every node's store"))
 	}
 	n.fitStreams(ctx)
+	n.auth.audit.Store(n.audit)
+	n.tasks.Go(func() { n.audit.CreateStreams(n.running) })
 	if err := n.serveUsers(); err != nil {
 		return fmt.Errorf("serve the users: %w", err)
 	}
@@ -155,7 +159,7 @@ func (n *Node) trySetup(ctx context.Context) error {
 	backup := ""
 	if n.Restore != nil {
 		backup = n.Restore.ID
-		if err := n.restore(ctx); err != nil {
+		if err := n.restore(ctx, !slices.ContainsFunc(hellos, func(h *hello) bool { return h == nil || !h.Seals })); err != nil {
 			return err
 		}
 	}
@@ -184,7 +188,8 @@ func (n *Node) commitSetup(ctx context.Context, backup string, c users.Change) e
 const usersPerChange = 1000
 
 // restore restores the streams and then the users, so that no hive connects to a partial restore.
-func (n *Node) restore(ctx context.Context) error {
+// canSeal means that all nodes can read sealed values.
+func (n *Node) restore(ctx context.Context, canSeal bool) error {
 	n.restoring.Store(true)
 	n.OnSetup(errors.New("restoring the backup"))
 	if err := n.commitSetup(ctx, n.Restore.ID, users.Change{Restoring: n.Restore.ID}); err != nil {
@@ -195,7 +200,19 @@ func (n *Node) restore(ctx context.Context) error {
 		return nil // another node was faster, and its streams must not be deleted
 	}
 	n.Log.Info("restoring", "backup_time", n.Restore.Time)
+	if warning := n.Restore.Warning(n.DropUsers); warning != "" {
+		n.Log.Warn("the backup is not authenticated", "detail", warning)
+	}
+	n.Restore.SealsClear = canSeal
 	err := n.Restore.Restore(ctx, n.insideConn, len(n.All), n.MaxFileStore, n.Streams, n.Log)
+	if err == nil {
+		e := audit.Entry{Time: time.Now().UTC(), Action: "backup.restore", Target: n.Restore.ID, Result: audit.OK}
+		if !n.Restore.Authenticated {
+			e.Result += ", not authenticated"
+		}
+		err = n.audit.Restore(ctx, append(n.Restore.Audit, audit.Stored{Class: audit.Change, Entry: e}))
+		n.Restore.Audit = nil // it may be large
+	}
 	if err == nil {
 		err = n.AfterRestore(ctx, n)
 	}
@@ -205,9 +222,7 @@ func (n *Node) restore(ctx context.Context) error {
 	if n.DropUsers {
 		return nil
 	}
-	// Only the admins of the old nodes enrolled without a token. The new nodes create their own.
-	restored := slices.DeleteFunc(slices.Clone(n.Restore.Users), func(u users.User) bool { return u.Token == "" })
-	for chunk := range slices.Chunk(restored, usersPerChange) {
+	for chunk := range slices.Chunk(n.Restore.RestoredUsers(), usersPerChange) {
 		if err := n.commitSetup(ctx, n.Restore.ID, users.Change{Users: chunk}); err != nil {
 			return err
 		}

@@ -15,7 +15,6 @@ import (
 
 	"muster/internal/exit"
 	"muster/internal/server/pki"
-	"muster/internal/textfile"
 	"muster/runtime/disk"
 )
 
@@ -67,6 +66,7 @@ func (m manifest) conflict(want manifest) error {
 type store struct {
 	dir      string
 	lock     io.Closer
+	secret   pki.Secret
 	ca       *pki.CA
 	manifest manifest
 }
@@ -77,7 +77,7 @@ func (s *store) path(name string) string { return filepath.Join(s.dir, name) }
 // nothing, and does not even create the directory.
 func openStore(c Config) (*store, error) {
 	s := &store{dir: c.Store}
-	_, _, err := s.inspect(c)
+	_, err := s.inspect(c)
 	if errors.Is(err, syscall.EIO) {
 		return nil, err // not a usage error, after which systemd would not restart the node
 	} else if err != nil {
@@ -88,12 +88,12 @@ func openStore(c Config) (*store, error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("lock store %s: %w", c.Store, err)
 	}
-	secret, isStale, err := s.inspect(c) // again, because another process may have held the lock
+	isStale, err := s.inspect(c) // again, because another process may have held the lock
 	if err == nil && isStale {
 		err = os.RemoveAll(s.path(dataDir))
 	}
 	if err == nil && !s.manifest.Initialized {
-		err = disk.Replace(s.path(secretFile), secret.Text())
+		err = disk.Replace(s.path(secretFile), s.secret.Text())
 	}
 	if err == nil {
 		err = s.saveManifest()
@@ -107,46 +107,46 @@ func openStore(c Config) (*store, error) {
 	return s, nil
 }
 
-// inspect checks c against the store's files, and sets s.ca and s.manifest. isStale means that the
+// inspect checks c against the store's files, and sets s.secret, s.ca and s.manifest. isStale means that the
 // store has files from an unfinished setup with other flags.
-func (s *store) inspect(c Config) (secret pki.Secret, isStale bool, err error) {
+func (s *store) inspect(c Config) (isStale bool, err error) {
 	old, err := s.readManifest()
 	if err != nil {
-		return secret, false, err
+		return false, err
 	}
-	if secret, err = s.chooseSecret(c, old.Initialized); err != nil {
-		return secret, false, err
+	if s.secret, err = s.chooseSecret(c, old.Initialized); err != nil {
+		return false, err
 	}
-	if s.ca, err = secret.CA(); err != nil {
-		return secret, false, err
+	if s.ca, err = s.secret.CA(); err != nil {
+		return false, err
 	}
 	s.manifest = manifest{Host: c.self().String(), Nodes: c.addresses(), Pin: s.ca.Pin()}
 	if !old.Initialized {
-		if b := c.Restore; b != nil && b.Pin != "" && b.Pin != s.ca.Pin() && !c.DropUsers {
-			return secret, false, errors.New("the backup is of a cluster with another secret. Pass that secret with --secret-file; a node keeps it in the file secret in its store. " +
-				"If it is lost, add --drop-users, and enrol every user again")
-		} else if b != nil {
+		if b := c.Restore; b != nil {
+			if err := b.Unlock(s.secret, c.OldSecret, c.DropUsers); err != nil {
+				return false, err
+			}
 			if err := b.Sizes().Check(c.MaxFileStore); err != nil {
-				return secret, false, fmt.Errorf("the backup %w", err)
+				return false, fmt.Errorf("the backup %w", err)
 			}
 		}
-		return secret, old.Nodes != nil && old.conflict(s.manifest) != nil, nil
+		return old.Nodes != nil && old.conflict(s.manifest) != nil, nil
 	}
 	if c.Restore != nil {
 		s.manifest.Restored = c.Restore.ID
 	}
 	if err := old.conflict(s.manifest); err != nil {
-		return secret, false, fmt.Errorf("cannot use store %s: %w", s.dir, err)
+		return false, fmt.Errorf("cannot use store %s: %w", s.dir, err)
 	}
 	if _, err := os.Stat(s.path(dataDir)); err != nil {
-		return secret, false, fmt.Errorf("store %s has lost its data: %w; mount or restore that directory, or to start without data, remove %s", s.dir, err, s.path(manifestFile))
+		return false, fmt.Errorf("store %s has lost its data: %w; mount or restore that directory, or to start without data, remove %s", s.dir, err, s.path(manifestFile))
 	}
 	if former, err := ParseAddress(old.Host); err == nil && former.Host != c.self().Host && !slices.Contains(old.FormerHosts, former.Host) {
 		old.FormerHosts = append(old.FormerHosts, former.Host)
 	}
 	old.Host, old.Nodes = s.manifest.Host, s.manifest.Nodes
 	s.manifest = old
-	return secret, false, nil
+	return false, nil
 }
 
 // readManifest returns the zero manifest for a new store.
@@ -179,16 +179,13 @@ func (s *store) chooseSecret(c Config, hasData bool) (secret pki.Secret, err err
 	if file == "" {
 		source, file = "the store's secret", s.path(secretFile)
 	}
-	text, err := textfile.Read(file)
+	secret, err = pki.ReadSecret(file)
 	switch isNew := errors.Is(err, fs.ErrNotExist) && c.SecretFile == "" && !hasData; {
 	case isNew && len(c.All) > 1:
 		return secret, errors.New("--peers needs --secret-file, with the same secret on every node; create one with: muster server keygen > secret")
 	case isNew:
 		return pki.NewSecret(), nil
-	case err == nil:
-		secret, err = pki.ParseSecret(text)
-	}
-	if err != nil {
+	case err != nil:
 		return secret, fmt.Errorf("%s: %w", source, err)
 	}
 	return secret, nil

@@ -6,7 +6,10 @@
 package pki
 
 import (
+	"crypto/hkdf"
+	"crypto/hmac"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"strings"
@@ -28,6 +31,23 @@ func NewSecret() (s Secret) {
 
 // Text returns the contents of a secret file.
 func (s Secret) Text() []byte { return []byte(secretPrefix + hex.EncodeToString(s[:]) + "\n") }
+
+// SignBackup returns the MAC with which a cluster authenticates a backup that has the given digest.
+func (s Secret) SignBackup(digest []byte) []byte {
+	key, _ := hkdf.Key(sha256.New, s[:], nil, "muster backup", sha256.Size) // fails only for a longer key
+	h := hmac.New(sha256.New, key)
+	h.Write(digest)
+	return h.Sum(nil)
+}
+
+// ReadSecret reads a secret file.
+func ReadSecret(file string) (Secret, error) {
+	text, err := textfile.Read(file)
+	if err != nil {
+		return Secret{}, err
+	}
+	return ParseSecret(text)
+}
 
 // ParseSecret reverses [Secret.Text]. It ignores what [textfile.Word] drops.
 func ParseSecret(text []byte) (s Secret, err error) {

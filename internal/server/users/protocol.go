@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -31,8 +32,13 @@ const (
 	OpRevoke = "revoke" // RevokeRequest, answered with Revoked
 	OpAccess = "access" // AccessRequest, answered with Revoked
 	OpList   = "list"   // ListRequest, answered with a Page
+	OpAudit  = "audit"  // audit.Query, answered with an audit.Page
+	OpSign   = "sign"   // SignRequest, answered with the backup's MAC
 	OpEnrol  = "enrol"  // EnrolRequest, answered with Enrolled
 )
+
+// AdminOps lists the operations that admins may request.
+var AdminOps = []string{OpAdd, OpRevoke, OpAccess, OpList, OpAudit, OpSign}
 
 // Subject returns the subject of an operation. Permissions restrict each client to the subjects
 // that end in its own public key, which tells the node who is asking.
@@ -68,6 +74,17 @@ type AccessRequest struct {
 type Revoked struct {
 	Confirmed   []string `json:"confirmed"`   // nodes that have saved it and closed the user's connections
 	Unconfirmed []string `json:"unconfirmed"` // the other nodes, which apply it when they catch up
+	// Connected lists the unconfirmed nodes that can still pass on the user's messages.
+	Connected []string `json:"connected,omitempty"`
+}
+
+// Lease is how long a node trusts its users after a peer has confirmed them.
+const Lease = 3 * time.Second
+
+// SignRequest asks a node to authenticate a backup.
+type SignRequest struct {
+	ID     string `json:"id"`
+	Digest []byte `json:"digest"`
 }
 
 // ListRequest requests one page of the directory.
@@ -171,23 +188,31 @@ var ErrUnmanaged error = &Refusal{Invalid, "these NATS servers are not run by mu
 // so the log is out of the functions' reach.
 const Account = "MUSTER_USERS"
 
-// CheckManaged returns ErrUnmanaged unless nc, which is named AdminConnection, is in Account.
-func CheckManaged(ctx context.Context, nc *nats.Conn) error {
+// Ops returns the operations that the node permits on nc, which is named AdminConnection. A node of an
+// earlier release knows fewer. The error is ErrUnmanaged unless nc is in Account.
+func Ops(ctx context.Context, nc *nats.Conn) (ops []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	m, err := nc.RequestWithContext(ctx, wire.APIUserInfo, nil)
 	var info struct {
 		Data struct {
-			Account string `json:"account"`
+			Account     string `json:"account"`
+			Permissions struct {
+				Publish struct {
+					Allow []string `json:"allow"`
+				} `json:"publish"`
+			} `json:"permissions"`
 		} `json:"data"`
 	}
 	if err == nil {
 		err = json.Unmarshal(m.Data, &info)
 	}
 	if errors.Is(err, nats.ErrNoResponders) || err == nil && info.Data.Account != Account {
-		return ErrUnmanaged
+		return nil, ErrUnmanaged
 	}
-	return err
+	return slices.DeleteFunc(slices.Clone(AdminOps), func(op string) bool {
+		return !slices.Contains(info.Data.Permissions.Publish.Allow, Subject(op, nc.Opts.Nkey))
+	}), err
 }
 
 // Call sends an admin's request on a connection named AdminConnection. While the cluster is

@@ -1,18 +1,21 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/nats-io/nats.go"
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/internal/flow"
+	"muster/internal/server/audit"
 	"muster/internal/server/backup"
 	"muster/internal/server/users"
 	"muster/runtime/disk"
@@ -26,9 +29,9 @@ type Backup struct {
 
 // Help is printed by muster backup --help.
 func (Backup) Help() string {
-	return `The backup has all records with their history, the events, the triggers, and the users of muster server. It also works on your own NATS servers, and needs the role admin. Restore it with muster server --restore.
+	return `The backup has all records with their history, the events, the triggers, and the users and the audit of muster server. It also works on your own NATS servers, and needs the role admin. Restore it with muster server --restore.
 
-Protect the file like a password, because network configs may contain BGP keys. It does not contain the cluster's secret, so keep a copy of that too.`
+Protect the file like a password, because network configs may contain BGP keys. It does not contain the cluster's secret, which authenticates it and opens the values of its secrets, so keep a copy of that in another place.`
 }
 
 // Run writes the backup, and then describes it.
@@ -73,28 +76,55 @@ func (c Backup) writeFile(ctx context.Context, report io.Writer) error {
 
 // write writes the backup to out. failure tells the user what an error leaves behind.
 func (c Backup) write(ctx context.Context, out io.Writer, failure string) (description string, err error) {
-	var directory users.Page
-	err = asAdmin(ctx, c.Flags, "back up", func(ctx context.Context, nc *nats.Conn) (err error) {
-		directory, err = users.List(ctx, nc, requestTimeout)
+	var copyErr error // it has its own exit code
+	err = asAdmin(ctx, c.Flags, "back up", func(adminCtx context.Context, nc *nats.Conn) error {
+		cluster, err := clusterOf(adminCtx, nc)
+		if err == nil {
+			description, copyErr = c.copyStreams(ctx, out, cluster, failure)
+		}
 		return err
 	})
-	if err != nil && !errors.Is(err, users.ErrUnmanaged) {
-		return "", err
+	if errors.Is(err, users.ErrUnmanaged) {
+		return c.copyStreams(ctx, out, backup.Cluster{}, failure)
 	}
+	return description, cmp.Or(err, copyErr)
+}
+
+// clusterOf returns the part of a backup that the nodes provide through nc.
+func clusterOf(ctx context.Context, nc *nats.Conn) (cluster backup.Cluster, err error) {
+	if cluster.Directory, err = users.List(ctx, nc, requestTimeout); err != nil {
+		return cluster, err
+	}
+	ops, err := users.Ops(ctx, nc)
+	if slices.Contains(ops, users.OpSign) {
+		cluster.ReadAudit = func(q audit.Query) (audit.Page, error) { return askAudit(ctx, nc, q) }
+		cluster.Sign = func(r users.SignRequest) ([]byte, error) {
+			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+			defer cancel()
+			return users.Call[[]byte](ctx, nc, users.OpSign, r)
+		}
+	}
+	return cluster, err
+}
+
+func (c Backup) copyStreams(ctx context.Context, out io.Writer, cluster backup.Cluster, failure string) (description string, err error) {
 	ctx, cancelOnDenial := connection.Refusable(ctx)
 	nc, err := c.Dial(nats.Name("muster backup"), cancelOnDenial, flow.Metered)
 	if err != nil {
 		return "", connection.DialFailed(err)
 	}
 	defer nc.Close()
-	summary, err := backup.Write(ctx, out, nc, directory)
+	summary, err := backup.Write(ctx, out, nc, cluster)
 	if errors.Is(context.Cause(ctx), context.Canceled) {
 		return "", cli.Exit(cli.Interrupted, errors.New("interrupted; "+failure))
 	} else if err != nil {
 		return "", connection.Failed(ctx, failure, err)
 	}
 	description = fmt.Sprintf("%d streams, %d messages, %d users\n", summary.Streams, summary.Messages, summary.Users)
-	if directory.Pin != "" {
+	if cluster.Directory.Pin != "" && !summary.Authenticated {
+		description += "the backup is not authenticated, because the node runs an older release\n"
+	}
+	if cluster.Directory.Pin != "" {
 		description += "a restore also needs the cluster's secret: the file secret in a node's store\n"
 	}
 	return description, nil

@@ -16,6 +16,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/internal/ctxtime"
 	"muster/internal/custom"
 	"muster/internal/server/enrol"
 	"muster/internal/server/role"
@@ -25,6 +26,7 @@ import (
 // User holds the subcommands of `muster user`.
 type User struct {
 	Add    userAdd    `cmd:"" help:"Print a token with which a hive, sled, person or program enrols."`
+	Audit  userAudit  `cmd:"" help:"List who did what, and when."`
 	Grant  userGrant  `cmd:"" help:"Replace the sends and events that a function's user is granted."`
 	List   userList   `cmd:"" help:"List the users and the tokens that can still be used."`
 	Revoke userRevoke `cmd:"" help:"Revoke a user or a token, and close the user's connections."`
@@ -48,7 +50,7 @@ func asAdmin(ctx context.Context, flags connection.Flags, action string, do func
 		return connection.DialFailed(err)
 	}
 	defer nc.Close()
-	if err = users.CheckManaged(ctx, nc); err == nil {
+	if _, err = users.Ops(ctx, nc); err == nil {
 		err = do(ctx, nc)
 	}
 	switch {
@@ -117,9 +119,7 @@ func (c userGrant) Run(ctx context.Context, std cli.Streams) error {
 		return cli.Exit(cli.Usage, err)
 	}
 	return asAdmin(ctx, c.Flags, "grant", func(ctx context.Context, nc *nats.Conn) error {
-		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-		defer cancel()
-		r, err := users.Call[users.Revoked](ctx, nc, users.OpAccess, request)
+		r, err := callUntilInEffect(ctx, nc, users.OpAccess, request)
 		if err == nil {
 			fmt.Fprintf(std.Out, "%s has %s\n", c.Role, cmp.Or(request.Access.Flags(), "no grants"))
 			printConfirmations(std.Out, r)
@@ -128,12 +128,46 @@ func (c userGrant) Run(ctx context.Context, std cli.Streams) error {
 	})
 }
 
+// effectTimeout outlasts the time that nodes need to drop their routes to one that is paused.
+const effectTimeout = 2 * requestTimeout
+
+// callUntilInEffect repeats a revocation, or a change of grants, until no node can pass on a message that
+// it forbids. That takes seconds if a node does not confirm it; see [users.Lease].
+func callUntilInEffect[In any](ctx context.Context, nc *nats.Conn, op string, request In) (users.Revoked, error) {
+	var majorityAt time.Time
+	for began := time.Now(); ; ctxtime.Sleep(ctx, 200*time.Millisecond) {
+		asked := time.Now()
+		attempt, cancel := context.WithTimeout(ctx, requestTimeout)
+		r, err := users.Call[users.Revoked](attempt, nc, op, request)
+		cancel()
+		hasMajority := len(r.Confirmed) > len(r.Unconfirmed)
+		switch {
+		case err != nil || len(r.Unconfirmed) == 0:
+			return r, err
+		case hasMajority && majorityAt.IsZero():
+			majorityAt = time.Now()
+			ctxtime.Sleep(ctx, users.Lease)
+		case hasMajority && len(r.Connected) == 0 && asked.Sub(majorityAt) >= users.Lease:
+			return r, nil
+		case time.Since(began) > effectTimeout:
+			return r, &notInEffect{r.Unconfirmed}
+		}
+	}
+}
+
+// notInEffect is the error of a change to a user that is stored, and that some nodes may ignore.
+type notInEffect struct{ nodes []string }
+
+func (e *notInEffect) Error() string {
+	return "the change is stored, but the user may keep its access through " + strings.Join(e.nodes, " and ") + "; restart or stop that node, and run the command again"
+}
+
 func printConfirmations(out io.Writer, r users.Revoked) {
 	if len(r.Confirmed) > 0 {
 		fmt.Fprintf(out, "in effect on: %s\n", strings.Join(r.Confirmed, ", "))
 	}
 	if len(r.Unconfirmed) > 0 {
-		fmt.Fprintf(out, "not confirmed by: %s (a node that is down or cut off applies it when it catches up)\n", strings.Join(r.Unconfirmed, ", "))
+		fmt.Fprintf(out, "not confirmed by: %s (a node that is down or cut off accepts no change until it has caught up)\n", strings.Join(r.Unconfirmed, ", "))
 	}
 }
 
@@ -152,11 +186,9 @@ func (c userRevoke) Run(ctx context.Context, std cli.Streams) error {
 		return cli.Exit(cli.Usage, fmt.Errorf("name a user or token as muster user list shows it, such as operator:alice: %w", err))
 	}
 	return asAdmin(ctx, c.Flags, "revoke", func(ctx context.Context, nc *nats.Conn) error {
-		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-		defer cancel()
-		r, err := users.Call[users.Revoked](ctx, nc, users.OpRevoke, users.RevokeRequest{Name: c.Name, ID: rand.Text()})
+		r, err := callUntilInEffect(ctx, nc, users.OpRevoke, users.RevokeRequest{Name: c.Name, ID: rand.Text()})
 		if err != nil {
-			if users.AsRefusal(err).Reason == users.Unavailable {
+			if _, isStored := errors.AsType[*notInEffect](err); !isStored && users.AsRefusal(err).Reason == users.Unavailable {
 				err = fmt.Errorf("%w; the revocation may not be stored, so run the command again once a majority of the nodes is up", err)
 			}
 			return err

@@ -49,14 +49,16 @@ func (c userList) Run(ctx context.Context, std cli.Streams) error {
 	})
 }
 
-func (l listing) tables(s screen.Screen, now time.Time) string {
-	timestamp := func(t time.Time) string { return t.UTC().Format(time.RFC3339) }
-	row := func(texts ...string) (cells []screen.Cell) {
-		for _, text := range texts {
-			cells = append(cells, screen.Cell{Text: cmp.Or(text, "-")})
-		}
-		return cells
+func timestamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+func row(texts ...string) (cells []screen.Cell) {
+	for _, text := range texts {
+		cells = append(cells, screen.Cell{Text: cmp.Or(text, "-")})
 	}
+	return cells
+}
+
+func (l listing) tables(s screen.Screen, now time.Time) string {
 	var userRows, tokenRows [][]screen.Cell
 	for _, u := range l.Users {
 		state := "active"

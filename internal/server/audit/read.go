@@ -1,0 +1,168 @@
+package audit
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/custom"
+	"muster/wire"
+)
+
+// Query requests one page of one source. Without a Source, it requests the list of sources.
+type Query struct {
+	Filter
+	Source string `json:"source,omitzero"` // a stream
+	After  uint64 `json:"after,omitzero"`  // the previous page's Next
+}
+
+// Page is a part of one source, oldest first.
+type Page struct {
+	Sources []string `json:"sources,omitempty"`
+	Entries []Entry  `json:"entries,omitempty"`
+	Next    uint64   `json:"next,omitzero"` // 0 on the last page
+	// Discarded says, on the first page, that the source has discarded entries that may have matched.
+	Discarded string `json:"discarded,omitzero"`
+}
+
+const (
+	// pageSize keeps a page below the maximum payload, even if JSON escapes every byte of its entries.
+	pageSize = 350
+	// pageTime is how long a node searches for the entries of one page.
+	pageTime = time.Second
+)
+
+// ClassOf returns the class of the entries in a source, and false for a source of events.
+func ClassOf(source string) (Class, bool) {
+	for c, s := range streams {
+		if s.name == source {
+			return Class(c), true
+		}
+	}
+	return 0, false
+}
+
+// OwnSources returns the sources that are not events.
+func OwnSources() (names []string) {
+	for _, s := range streams {
+		names = append(names, s.name)
+	}
+	return names
+}
+
+// ReadPage answers a query. own is JetStream in the users' account, and events in that of the functions.
+func ReadPage(ctx context.Context, own, events jetstream.JetStream, q Query) (p Page, err error) {
+	_, isOwn := ClassOf(q.Source)
+	switch {
+	case isOwn:
+		return readStream(ctx, own, q, true)
+	case custom.IsEventStream(q.Source):
+		return readStream(ctx, events, q, false)
+	}
+	names := events.StreamNames(ctx)
+	for name := range names.Name() {
+		if custom.IsEventStream(name) {
+			p.Sources = append(p.Sources, name)
+		}
+	}
+	p.Sources = append(OwnSources(), p.Sources...)
+	return p, names.Err()
+}
+
+func readStream(ctx context.Context, js jetstream.JetStream, q Query, isOwn bool) (p Page, err error) {
+	stream, err := js.Stream(ctx, q.Source)
+	if errors.Is(err, jetstream.ErrStreamNotFound) {
+		return p, nil
+	} else if err != nil {
+		return p, fmt.Errorf("open stream %s: %w", q.Source, err)
+	}
+	state := stream.CachedInfo().State
+	if q.After == 0 && isOwn && state.NumDeleted > 0 {
+		p.Discarded = q.Source + " has discarded the oldest entries of a user that reached its limit"
+	} else if q.After == 0 && state.FirstSeq > 1 && state.FirstTime.After(q.Since) {
+		p.Discarded = q.Source + " has discarded the entries before " + state.FirstTime.UTC().Format(time.RFC3339)
+	}
+	if state.Msgs == 0 || state.LastSeq <= q.After || state.LastTime.Before(q.Since) {
+		return p, nil
+	}
+	config := jetstream.ConsumerConfig{
+		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: q.After + 1, HeadersOnly: !isOwn,
+		AckPolicy: jetstream.AckNonePolicy, InactiveThreshold: 10 * time.Second, Replicas: 1, MemoryStorage: true,
+	}
+	if q.After == 0 && !q.Since.IsZero() { // no entry is stored before its time
+		config.DeliverPolicy, config.OptStartSeq, config.OptStartTime = jetstream.DeliverByStartTimePolicy, 0, new(q.Since.Add(-time.Minute))
+	}
+	consumer, err := stream.CreateConsumer(ctx, config)
+	if err != nil {
+		return p, fmt.Errorf("read stream %s: %w", q.Source, err)
+	}
+	defer js.Conn().Publish(wire.APIConsumerDelete(q.Source, consumer.CachedInfo().Name), nil) //nolint:errcheck // it also expires
+	messages, err := consumer.Messages(jetstream.PullMaxMessages(pageSize))
+	if err != nil {
+		return p, err
+	}
+	defer messages.Stop()
+	for matches, began := q.matcher(), time.Now(); len(p.Entries) < pageSize && (p.Next == 0 || time.Since(began) < pageTime); {
+		m, err := messages.Next(jetstream.NextContext(ctx))
+		var meta *jetstream.MsgMetadata
+		if err == nil {
+			meta, err = m.Metadata()
+		}
+		var e Entry
+		if err == nil && isOwn {
+			err = json.Unmarshal(m.Data(), &e)
+		} else if err == nil {
+			e = ofEvent(m.Headers().Get, meta.Timestamp)
+		}
+		if err != nil {
+			return Page{}, fmt.Errorf("read stream %s: %w", q.Source, err)
+		}
+		if e.Action != "" && matches(e) {
+			p.Entries = append(p.Entries, e)
+		}
+		// Restored entries are stored later than their times, so only events can end at Until.
+		if p.Next = meta.Sequence.Stream; p.Next >= state.LastSeq || !isOwn && !q.Until.IsZero() && meta.Timestamp.After(q.Until) {
+			p.Next = 0
+			break
+		}
+	}
+	return p, nil
+}
+
+// Merge passes the matching entries of the given sources to visit, oldest first. It keeps one page of
+// each source in memory. ask answers a query.
+func Merge(sources []string, f Filter, ask func(Query) (Page, error), visit func(source string, e Entry) error) error {
+	type cursor struct {
+		Query
+		entries []Entry
+		isLast  bool
+	}
+	var cursors []*cursor
+	for _, source := range sources {
+		cursors = append(cursors, &cursor{Query: Query{Filter: f, Source: source}})
+	}
+	for {
+		for _, c := range cursors {
+			for len(c.entries) == 0 && !c.isLast {
+				page, err := ask(c.Query)
+				if err != nil {
+					return err
+				}
+				c.entries, c.After, c.isLast = page.Entries, page.Next, page.Next == 0
+			}
+		}
+		if cursors = slices.DeleteFunc(cursors, func(c *cursor) bool { return len(c.entries) == 0 }); len(cursors) == 0 {
+			return nil
+		}
+		oldest := slices.MinFunc(cursors, func(a, b *cursor) int { return a.entries[0].Time.Compare(b.entries[0].Time) })
+		if err := visit(oldest.Source, oldest.entries[0]); err != nil {
+			return err
+		}
+		oldest.entries = oldest.entries[1:]
+	}
+}
