@@ -36,6 +36,9 @@ func TestServerRestore_OneIntoThree(t *testing.T) {
 		createAgent(t, nc, hive, "db", pidWriter)
 		waitHive(t, nc, hive, isInSync)
 	}
+	const backend = `{"command":["sh","-c","echo $$ >pid; exec sleep 600"],"service":{"name":"web","address":":80"}}`
+	createAgent(t, nc, "destroyed", "web", backend)
+	one.asAdmin("declare", "set", "destroyed", "web", "--state", "destroyed")
 	for _, hive := range []string{"recreated", "destroyed"} {
 		one.asAdmin("declare", "set", hive, "db", "--state", "destroyed")
 		waitHive(t, nc, hive, isInSync)
@@ -70,7 +73,7 @@ func TestServerRestore_OneIntoThree(t *testing.T) {
 		waitHive(t, nc, hive, isInSync)
 		natstest.Eventually(t, startLimit, "the agent runs", func() bool { pids[hive] = one.pid(hive, "db"); return pids[hive] != 0 })
 	}
-	createAgent(t, nc, "destroyed", "web", `{"command":["sh","-c","echo $$ >pid; exec sleep 600"],"service":{"name":"web","address":":80"}}`)
+	createAgent(t, nc, "destroyed", "web", backend)
 	waitHive(t, nc, "destroyed", isInSync)
 	one.asAdmin("user", "revoke", "reader:after")
 	one.stop(0, syscall.SIGKILL)
@@ -121,7 +124,7 @@ func TestServerRestore_OneIntoThree(t *testing.T) {
 			return !s.InSync && strings.Contains(s.Problem, "db would be destroyed")
 		})
 	}
-	natstest.Eventually(t, startLimit, "an agent that the backup lacks is a backend again", func() bool {
+	natstest.Eventually(t, startLimit, "a held agent is a backend of its last service again", func() bool {
 		out, _ := runQuietly("resolve", "lookup", "web", "--context", operator)
 		return strings.Contains(out, "destroyed-web")
 	})

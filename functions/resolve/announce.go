@@ -7,6 +7,7 @@ import (
 
 	"muster/functions/resolve/machine"
 	"muster/runtime"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -41,17 +42,18 @@ func (f *function) announce(ctx context.Context, r *runtime.Request[wire.Announc
 	usesLeases := f.recordView(service).kind() == wire.SourceLeases
 	// Fast path: renewing an unchanged lease does not read the service record from NATS.
 	lease, err := f.updateLease(ctx, service, name, r.Origin, func(l *machine.Lease, expired bool) (bool, error) {
-		if !usesLeases || expired || l.Address != r.Body.Address || l.TTL != ttl.String() || !l.Renew(token, time.Now()) {
+		if !usesLeases || expired || l.Held || l.Address != r.Body.Address || l.TTL != ttl.String() || !l.Renew(token, time.Now()) {
 			return false, errNotRenewal
 		}
 		return true, nil
 	})
 	if errors.Is(err, errNotRenewal) {
-		if err := f.checkDeclared(ctx, r.Origin.By, hive, agent, service); err != nil {
+		var held bool
+		if held, err = f.checkDeclared(ctx, spec.SenderOf(r.Header), hive, agent, service); err != nil {
 			return nil, err
 		}
 		// Register in full. ClaimIfFree fails if a lease with another token holds the name.
-		lease, err = f.grant(ctx, service, name, r.Origin, wire.Register{Address: r.Body.Address, TTL: r.Body.TTL, Lease: token, Claim: wire.ClaimIfFree})
+		lease, err = f.grant(ctx, service, name, r.Origin, wire.Register{Address: r.Body.Address, TTL: r.Body.TTL, Lease: token, Claim: wire.ClaimIfFree}, held)
 	}
 	reply.ExpiresAt = lease.ExpiresAt
 	return reply, err

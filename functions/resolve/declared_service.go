@@ -3,6 +3,7 @@ package resolve
 import (
 	"context"
 	"strings"
+	"time"
 
 	"muster/internal/agentconfig"
 	"muster/internal/fleet"
@@ -10,41 +11,65 @@ import (
 	"muster/wire"
 )
 
+// restoreGrace is how long after a restore a held agent may stay a backend of a service that the
+// declaration no longer gives it.
+const restoreGrace = 24 * time.Hour
+
 // checkDeclared fails if user is a hive or a sled that runs one, and the hive's declaration does
 // not make the agent a backend of the service. One compromised host can then not attract the
-// traffic of other services. Without Deps.Wanted it allows everything.
-func (f *function) checkDeclared(ctx context.Context, user, hive, agent, service string) error {
+// traffic of other services. Without Deps.Wanted it allows everything. held is true if only the
+// exception for held agents allows the service; see [function.heldService].
+func (f *function) checkDeclared(ctx context.Context, user, hive, agent, service string) (held bool, _ error) {
 	if kind, _, _ := strings.Cut(user, "."); f.Wanted == nil || kind != wire.Hive && kind != wire.Sled {
-		return nil
+		return false, nil
 	}
-	r, err := store.Read(ctx, f.Wanted, hive)
+	latest, err := store.Read(ctx, f.Wanted, hive)
 	// A hive keeps running the last valid config while the declared one is invalid, so look back.
-	for latest := true; err == nil && !r.Absent(); latest = false {
-		declared, settled := "", false
-		if d, decodeErr := fleet.DecodeDeclaration(r.Value); decodeErr == nil {
-			if latest && f.isOnHold(ctx, hive, agent, d.Rest.Restored()) {
-				return nil
-			}
-			declared, settled = declaredService(d.Agent(agent))
-		}
+	for r := latest; err == nil && !r.Absent(); r, _, err = store.Before(ctx, f.Wanted, r) {
+		declared, settled := serviceIn(r, agent)
 		if declared == service {
-			return nil
+			return false, nil
 		}
 		if settled {
 			break
 		}
-		r, _, err = store.Before(ctx, f.Wanted, r)
 	}
 	if err != nil {
-		return err
+		return false, err
 	}
-	return wire.Invalid("service", "the declaration of hive %s does not make agent %s a backend of %s", hive, agent, service)
+	if before, err := f.heldService(ctx, latest, agent); err != nil || before == service {
+		return err == nil, err
+	}
+	return false, wire.Invalid("service", "the declaration of hive %s does not make agent %s a backend of %s; if a restore has lost that, declare the agent or apply its app again",
+		hive, agent, service)
+}
+
+// heldService returns the last service that a restored backup shows for an agent, if the agent is on
+// hold and restoreGrace has not passed. Otherwise it returns "". r is the hive's latest declaration.
+// A hive can pretend a hold, so the service and the time come from the declaration's history.
+func (f *function) heldService(ctx context.Context, r store.Revision, agent string) (service string, err error) {
+	var mark wire.Restored
+	if d, err := fleet.DecodeDeclaration(r.Value); err == nil {
+		mark = d.Rest.Restored()
+	}
+	if !f.isOnHold(ctx, r.Key, agent, mark) {
+		return "", nil
+	}
+	for ; err == nil && !r.Absent(); r, _, err = store.Before(ctx, f.Wanted, r) {
+		if r.Revision > mark.Revision { // the oldest of these revisions is the restore itself
+			if time.Since(r.Time) > restoreGrace {
+				break
+			}
+		} else if service, _ := serviceIn(r, agent); service != "" {
+			return service, nil
+		}
+	}
+	return "", err
 }
 
 // isOnHold reports whether a hive does not apply an agent's entry because that was restored from a
-// backup; see [wire.Restored]. The hive then runs a newer one, which the cluster has lost. A hive
-// cannot pretend this unnoticed, because its report shows in `muster status`. An older hive holds its
-// whole declaration, and reports that as a problem.
+// backup; see [wire.Restored]. The hive then runs a newer one, which the cluster has lost. An
+// older hive holds its whole declaration, and reports that as a problem.
 func (f *function) isOnHold(ctx context.Context, hive, agent string, mark wire.Restored) bool {
 	if mark.ID == "" {
 		return false
@@ -57,9 +82,14 @@ func (f *function) isOnHold(ctx context.Context, hive, agent string, mark wire.R
 	return err == nil && (report.Agents[agent].Held && report.Agents[agent].Error != "" || report.Problem != "" && !mark.Accepted)
 }
 
-// declaredService returns the service in the config of a, which is nil if the agent is not declared.
-// settled is false if a hive would reject the entry or the config, and so keep an earlier one.
-func declaredService(a *fleet.Agent) (service string, settled bool) {
+// serviceIn returns the service that a revision of a declaration gives an agent. settled is false if
+// a hive would reject the declaration, the entry or the config, and so keep an earlier one.
+func serviceIn(r store.Revision, agent string) (service string, settled bool) {
+	d, err := fleet.DecodeDeclaration(r.Value)
+	if err != nil {
+		return "", false
+	}
+	a := d.Agent(agent)
 	switch {
 	case a != nil && a.State == "":
 		return "", false

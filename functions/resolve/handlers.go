@@ -150,14 +150,14 @@ func (f *function) register(ctx context.Context, r *runtime.Request[wire.Registe
 	case !wire.ValidRequestID(r.Body.Lease):
 		return nil, wire.Invalid("lease", "with claim, lease must be a token of your choice: 1 to 64 letters, digits, - and _")
 	}
-	return f.grant(ctx, r.IDs[0], r.IDs[1], r.Origin, r.Body)
+	return f.grant(ctx, r.IDs[0], r.IDs[1], r.Origin, r.Body, false)
 }
 
 // grant creates or updates the lease of backend name. Without r.Claim, r.Lease is the caller's
 // current token, or empty to replace any existing lease. With r.Claim, r.Lease is a token chosen by
 // the caller: ClaimTakeOver replaces another holder of the name, and ClaimIfFree fails if another
-// holder has an unexpired lease.
-func (f *function) grant(ctx context.Context, service, name string, from store.Origin, r wire.Register) (none wire.Lease, _ error) {
+// holder has an unexpired lease. held is stored as [machine.Lease.Held].
+func (f *function) grant(ctx context.Context, service, name string, from store.Origin, r wire.Register, held bool) (none wire.Lease, _ error) {
 	ttl, err := machine.TTLOf(r.TTL)
 	if err != nil {
 		return none, err
@@ -193,7 +193,7 @@ func (f *function) grant(ctx context.Context, service, name string, from store.O
 		}
 		// remove spares the lease if Under is above the revision at which remove cleared the
 		// record.
-		l.Under = recordRevision
+		l.Under, l.Held = recordRevision, held
 		return true, nil
 	})
 	if err != nil {

@@ -27,6 +27,7 @@ type Lease struct {
 	ExpiresAt time.Time      `json:"expires_at"`     // only shown to clients; replicas count the TTL from the time of the write
 	Ended     bool           `json:"ended,omitzero"` // deregistered or expired; the key is removed after EndedTTL
 	Under     uint64         `json:"under,omitzero"` // revision of the service's record at the holder's last registration
+	Held      bool           `json:"held,omitzero"`  // granted only because the agent is held after a restore, so each renewal is authorized again
 	Rest      jsontext.Value `json:",embed"`         // unknown JSON fields, preserved when rewriting
 
 	ttl time.Duration // TTL, parsed
