@@ -36,6 +36,7 @@ type Apply struct {
 	Owner            *string            `placeholder:"NAME" help:"Mark the apps as belonging to this set of files, for --prune."`
 	Prune            bool               `help:"Remove this owner's apps that the files omit, and stop an app on the hives that its new selector does not match. Both require --owner. Also allow new labels to stop a whole app. Data stays."`
 	IgnoreOwner      bool               `help:"Take over, change or stop apps even if they have another owner than --owner."`
+	NoOutsideFiles   bool               `help:"Refuse a config whose from names a file outside the working directory, also through a symbolic link. Use it in CI."`
 	Detach           bool               `help:"Start the apps' rollouts without waiting for them."`
 	Output           cmdio.OutputFormat `short:"o" placeholder:"table|json" help:"Output format. The default is a table on a terminal, and in a pipe a line of JSON for each hive and app that differs."`
 	Timeout          time.Duration      `default:"15s" help:"Deadline for each request and its retries."`
@@ -75,7 +76,7 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer client.Close()
 	hooks := hookHives{client, map[string]bool{}}
-	set, files, err := c.readFiles(ctx, std.In, hooks)
+	set, files, outside, err := c.readFiles(ctx, std.In, hooks)
 	if err != nil {
 		return client.ReportUnsent(ctx, io.Discard, err)
 	}
@@ -101,7 +102,7 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	if err != nil {
 		return err
 	}
-	a := application{Apply: c, client: client, totalHives: len(set.Hives), plans: plans, apps: apps, uploads: uploads, jsonOut: std.Out, messages: std.Err}
+	a := application{Apply: c, client: client, totalHives: len(set.Hives), plans: plans, apps: apps, uploads: uploads, outside: outside, jsonOut: std.Out, messages: std.Err}
 	useTable := c.Output.UseTable(std.Out)
 	if useTable { // the table replaces the lines of JSON
 		a.jsonOut, a.messages = io.Discard, std.Out
@@ -147,7 +148,8 @@ type application struct {
 	apps       []*appPlan
 	stops      []precheck.AppStop // that the new labels cause
 	uploads    []ship.File
-	confirmed  bool // the user is asked to confirm the displayed changes
+	outside    []error // one for each file from outside the working directory
+	confirmed  bool    // the user is asked to confirm the displayed changes
 
 	jsonOut, messages io.Writer
 }
@@ -178,13 +180,17 @@ func (a *application) question() string {
 	return ""
 }
 
-// show prints the changes as tables. Without withTables, it prints only what would stop or replace agents.
+// show prints the changes as tables. Without withTables, it prints only what would stop or replace agents,
+// and the files from outside the working directory.
 func (a *application) show(withTables bool) {
 	if withTables && len(a.plans) > 0 {
 		fmt.Fprintln(a.messages, diffTable(screen.Of(a.messages), a.plans))
 	}
 	if table := appTable(screen.Of(a.messages), a.apps, a.stops, !withTables); table != "" {
 		fmt.Fprintln(a.messages, table)
+	}
+	for _, file := range a.outside {
+		fmt.Fprintln(a.messages, "warning:", screen.Safe(file.Error()))
 	}
 }
 

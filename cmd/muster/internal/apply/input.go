@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -46,11 +47,12 @@ func (h hookHives) has(ctx context.Context, hive string) bool {
 }
 
 // readFiles reads all documents, and replaces each "from" in their configs by the digest of that local
-// file. It reports the errors of all files together. files is keyed by digest.
-func (c Apply) readFiles(ctx context.Context, stdin io.Reader, hooks hookHives) (set manifest.Set, files map[string]ship.File, err error) {
+// file. It reports the errors of all files together. files is keyed by digest. outside describes those
+// that are not in or below the working directory.
+func (c Apply) readFiles(ctx context.Context, stdin io.Reader, hooks hookHives) (set manifest.Set, files map[string]ship.File, outside []error, err error) {
 	inputs, err := c.readInputs(ctx, stdin)
 	if err != nil {
-		return set, nil, err
+		return set, nil, nil, err
 	}
 	set, errs := parseInputs(inputs)
 	// A directory may also hold YAML and JSON files that are meant for the agents.
@@ -58,14 +60,21 @@ func (c Apply) readFiles(ctx context.Context, stdin io.Reader, hooks hookHives) 
 	if inputs = slices.DeleteFunc(inputs, func(in input) bool { return !in.explicit && shipped[realPath(in.file)] }); len(inputs) < found {
 		set, errs = parseInputs(inputs)
 	}
+	outside = outsideFiles(set)
+	if c.NoOutsideFiles && outside != nil {
+		for _, file := range outside {
+			errs = append(errs, fmt.Errorf("%w; copy it there, or omit --no-outside-files", file))
+		}
+		return set, nil, nil, cmdio.ExitWithCauses(cli.Refused, cmdio.NothingChanged, errs...)
+	}
 	files, fileErrs := resolveFiles(ctx, set, hooks)
 	if errs = append(errs, fileErrs...); errs != nil {
-		return set, nil, cmdio.ExitWithCauses(cli.Refused, cmdio.NothingChanged, errs...)
+		return set, nil, nil, cmdio.ExitWithCauses(cli.Refused, cmdio.NothingChanged, errs...)
 	}
 	if len(set.Hives)+len(set.Apps) == 0 {
-		return set, nil, cmdio.UsageErrorf("no documents found in %s; in a directory, only .yaml, .yml and .json files are read", strings.Join(c.File.Values, ", "))
+		return set, nil, nil, cmdio.UsageErrorf("no documents found in %s; in a directory, only .yaml, .yml and .json files are read", strings.Join(c.File.Values, ", "))
 	}
-	return set, files, nil
+	return set, files, outside, nil
 }
 
 func (c Apply) readInputs(ctx context.Context, stdin io.Reader) (inputs []input, err error) {
@@ -114,12 +123,37 @@ func shippedPaths(set manifest.Set) map[string]bool {
 	return paths
 }
 
-func realPath(path string) string {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		path = resolved
+// outsideFiles describes each existing file that the configs name and that is not in or below the
+// working directory. Whoever can edit a document could otherwise upload any file of the user unnoticed.
+func outsideFiles(set manifest.Set) (outside []error) {
+	root, seen := realPath("."), map[string]bool{}
+	for _, c := range set.Configs() {
+		for _, r := range agentconfig.References(*c.Value) {
+			if r.From == nil || r.SHA256 != "" || seen[c.Resolve(*r.From)] {
+				continue
+			}
+			seen[c.Resolve(*r.From)] = true
+			path := realPath(c.Resolve(*r.From))
+			if relative, err := filepath.Rel(root, path); err == nil && filepath.IsLocal(relative) {
+				continue
+			}
+			if _, err := os.Stat(path); err == nil {
+				outside = append(outside, fmt.Errorf("%s: config.%s ships %s, which is outside the working directory", c.Place(r.Field), r.Field, path))
+			}
+		}
 	}
-	absolute, _ := filepath.Abs(path) // fails only if the working directory is gone
-	return absolute
+	return outside
+}
+
+// realPath returns the absolute path of a file and, if the file exists, resolves its symbolic links.
+func realPath(path string) string {
+	if dir, err := os.Getwd(); err == nil && !filepath.IsAbs(path) {
+		path = dir + string(filepath.Separator) + path // Join would apply a leading ".." before the links in dir
+	}
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	return path
 }
 
 // resolveFiles hashes the local files that the configs name, and checks the resulting entries.
