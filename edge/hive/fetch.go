@@ -99,6 +99,26 @@ func (h *Hive) applyWithRunner(ctx context.Context, c plan.Change) error {
 	return h.runner.Apply(ctx, runner.Request{Agent: c.Agent, State: c.State, Config: c.Config, Revision: c.DataRevision, Unwell: c.Unhealthy})
 }
 
+// pruneSecrets deletes the secrets that agents no longer need. It waits while the store cannot be
+// saved, because a start without a network would then use an older config.
+func (h *Hive) pruneSecrets() {
+	if h.runner == nil || h.store.problem() != "" {
+		return
+	}
+	for _, due := range h.plan.DueSecretPrunes() {
+		h.pruneSecretsOf(due.Agent, due.Keep...)
+	}
+}
+
+func (h *Hive) pruneSecretsOf(name string, keep ...agentconfig.Spec) {
+	if !h.Config.Run { // the plan does not know what a later hive process with --run needs
+		return
+	}
+	if err := h.runner.PruneSecrets(name, keep...); err != nil {
+		h.Log.Warn("cannot delete the agent's old secrets; will retry at its next change or the hive's next start", "agent", name, "cause", err)
+	}
+}
+
 // serveLogs answers requests for agents' logs until ctx is done.
 func (h *Hive) serveLogs(ctx context.Context) {
 	runtime.Answer(ctx, h.Bus, wire.HiveLogs(h.Name, "*"), wire.HiveReply(h.Name, "*"), func(subject string, q wire.LogQuery) (wire.Logs, error) {

@@ -216,6 +216,7 @@ func (h *Hive) reconcile(ctx context.Context, now time.Time) time.Time {
 	if h.store != nil && (h.store.dirty || p.MustSave()) {
 		h.save()
 	}
+	h.pruneSecrets()
 	for _, c := range started {
 		h.Log.Info("changing agent", "agent", c.Agent, "state", c.State)
 		env := h.hookEnv(c.DataRevision)
@@ -351,6 +352,7 @@ func (h *Hive) newRenewer(ctx context.Context, name string) (renewer *lease.Rene
 func (h *Hive) prune() {
 	for _, name := range h.plan.Prune() {
 		if h.runner != nil {
+			h.pruneSecretsOf(name)
 			h.runner.Forget(name)
 		}
 		if renewer := h.leases[name]; renewer != nil {

@@ -51,6 +51,8 @@ func (r *Runner) Logs(name string, q wire.LogQuery) (logs wire.Logs, err error) 
 	if q.Tail != nil {
 		lines = *q.Tail
 	}
+	r.secretsMu.RLock()
+	defer r.secretsMu.RUnlock()
 	var text []byte
 	switch {
 	case q.Failed:

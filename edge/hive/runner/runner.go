@@ -64,7 +64,8 @@ type Runner struct {
 	trees      sync.Map       // shared by all agents' process trees, so that each skips the others' sessions when it scans /proc
 	rotateOnce sync.Once      // starts log rotation when the first agent runs
 
-	digests assets.Digests // shared by all agents' caches
+	digests   assets.Digests // shared by all agents' caches
+	secretsMu sync.RWMutex   // keeps PruneSecrets from deleting a secret between the read of a log and its redaction
 
 	goBackground   func(func(context.Context)) // runs a task in a goroutine that Close cancels
 	stopBackground func()                      // cancels those tasks and waits for them

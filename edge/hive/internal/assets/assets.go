@@ -24,8 +24,8 @@ import (
 	"muster/internal/agentconfig"
 )
 
-// Cache holds the files and secrets of one agent: those that are installed, and those of the version
-// before or after.
+// Cache holds the files and secrets of one agent: those that are installed, those of the next version,
+// and the files of the previous one.
 type Cache struct {
 	dir       string
 	workDir   string
@@ -161,60 +161,23 @@ func (c Cache) Env(spec agentconfig.Spec) (map[string]string, error) {
 	return env, nil
 }
 
-// minRedacted is the length of the shortest line of a secret that Redact replaces. Shorter ones, such
-// as the braces of a JSON file, occur in ordinary output.
-const minRedacted = 6
-
-// Redact replaces each line of the agent's secrets in text. This catches a program that prints its
-// settings by accident, but not one that encodes them.
-func (c Cache) Redact(text []byte) []byte {
-	entries, _ := os.ReadDir(c.dir) // most agents have no cache
-	var lines [][]byte
-	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), secretPrefix) {
-			value, _ := os.ReadFile(c.path(e.Name())) // it may just have been pruned
-			for line := range bytes.Lines(value) {
-				lines = append(lines, bytes.TrimSpace(line))
-			}
-		}
-	}
-	slices.SortFunc(lines, func(a, b []byte) int { return len(b) - len(a) }) // one may contain another
-	for _, line := range lines {
-		if len(line) >= minRedacted && bytes.Contains(text, line) {
-			text = bytes.ReplaceAll(text, line, []byte(redacted))
-		}
-	}
-	for _, line := range lines {
-		text = redactEnds(text, line)
-	}
-	return text
-}
-
-const redacted = "[secret]"
-
-// redactEnds replaces the part of line that is left at either end of a text which was cut to a length.
-func redactEnds(text, line []byte) []byte {
-	for n := min(len(line), len(text)); n >= minRedacted; n-- {
-		if rest, ok := bytes.CutPrefix(text, line[len(line)-n:]); ok {
-			text = append([]byte(redacted), rest...)
-		}
-		if rest, ok := bytes.CutSuffix(text, line[:n]); ok {
-			text = append(slices.Clip(rest), redacted...)
-		}
-	}
-	return text
-}
-
 // Entry returns the path of a staged file's contents.
 func (c Cache) Entry(f agentconfig.File) string { return c.path(asset{File: f}.key()) }
 
 // Remove deletes the cache.
 func (c Cache) Remove() error { return os.RemoveAll(c.dir) }
 
-// prune deletes the entries that are neither installed nor needed by one of specs.
+// prune deletes the entries that are neither installed nor needed by one of specs. It leaves secrets to
+// [Cache.PruneSecrets].
 func (c Cache) prune(specs ...agentconfig.Spec) error {
+	unused, err := c.unused(c.readManifest().Keys, specs)
+	return errors.Join(err, c.removeAll(slices.DeleteFunc(unused, isOfSecret)))
+}
+
+// unused returns the names in the cache that belong neither to one of keys nor to one of specs.
+func (c Cache) unused(keys []string, specs []agentconfig.Spec) (names []string, _ error) {
 	keep := map[string]bool{manifestName: true}
-	for _, key := range c.readManifest().Keys {
+	for _, key := range keys {
 		keep[key] = true
 	}
 	for _, spec := range specs {
@@ -225,8 +188,15 @@ func (c Cache) prune(specs ...agentconfig.Spec) error {
 	entries, err := os.ReadDir(c.dir)
 	for _, e := range entries {
 		if !keep[strings.TrimPrefix(strings.TrimSuffix(e.Name(), partialSuffix), sumPrefix)] {
-			err = errors.Join(err, os.RemoveAll(c.path(e.Name())))
+			names = append(names, e.Name())
 		}
+	}
+	return names, err
+}
+
+func (c Cache) removeAll(names []string) (err error) {
+	for _, name := range names {
+		err = errors.Join(err, os.RemoveAll(c.path(name)))
 	}
 	return err
 }

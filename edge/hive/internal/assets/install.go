@@ -45,7 +45,7 @@ func (c Cache) writeManifest(m manifest) {
 	}
 }
 
-// installation is one call of [Cache.Install].
+// installation is one call of [Cache.edit].
 type installation struct {
 	Cache
 	manifest
@@ -60,10 +60,32 @@ type installation struct {
 //
 // notice is what the operator should know about, or "". It is valid even if Install fails.
 func (c Cache) Install(spec agentconfig.Spec) (notice string, err error) {
-	in := installation{Cache: c, manifest: c.readManifest()}
-	if len(in.Keys)+len(in.Paths)+len(in.Moved) == 0 && !spec.HasAssets() {
+	if m := c.readManifest(); len(m.Keys)+len(m.Paths)+len(m.Moved) == 0 && !spec.HasAssets() {
 		return "", nil
 	}
+	return c.edit(func(in *installation) error { return in.install(spec) })
+}
+
+// uninstall removes the unchanged copies of the entries with these keys from the directory of an agent
+// that is not running.
+func (c Cache) uninstall(keys []string) error {
+	_, err := c.edit(func(in *installation) error {
+		for name, key := range in.Paths {
+			if slices.Contains(keys, key) {
+				in.remove(name)
+			}
+		}
+		return nil
+	})
+	if errors.Is(err, fs.ErrNotExist) { // the agent has never started
+		return nil
+	}
+	return err
+}
+
+// edit opens the agent's directory for change, and saves the manifest afterwards.
+func (c Cache) edit(change func(*installation) error) (notice string, err error) {
+	in := installation{Cache: c, manifest: c.readManifest()}
 	if info, err := os.Stat(c.workDir); err == nil {
 		in.unlock(".", info)
 	}
@@ -76,7 +98,7 @@ func (c Cache) Install(spec agentconfig.Spec) (notice string, err error) {
 		return "", err
 	}
 	defer in.root.Close() //nolint:errcheck // a directory
-	err = in.install(spec)
+	err = change(&in)
 	c.writeManifest(in.manifest)
 	return summarize(in.notices), err
 }

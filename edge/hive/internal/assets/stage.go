@@ -35,7 +35,7 @@ const (
 )
 
 // Stage makes the cache hold the verified files and secrets of spec, and the copies that installing it
-// needs. It first deletes the entries that neither spec, nor running, nor the installed version needs.
+// needs. It first deletes the files that neither spec, nor running, nor the installed version needs.
 // After a failure, the next call resumes an interrupted download. Calls for one agent must not overlap.
 // Stage does not create the agent's directory, whose absence tells the runner that its data is lost.
 func (c Cache) Stage(ctx context.Context, spec, running agentconfig.Spec, source *Source) error {

@@ -21,6 +21,45 @@ type staging struct {
 	fetchError    string // why the last attempt failed
 	fetchFailures int
 	fetchAt       time.Time // earliest time for the next attempt
+
+	prunedFor secretUse // at the agent's last [SecretPrune]
+}
+
+// secretUse holds the configs whose secrets an agent needs: the declared one, the accepted one, which
+// a restart uses until the declared one is staged, and that of its process.
+type secretUse struct {
+	declared, accepted, applied string
+	known                       bool
+}
+
+// SecretPrune is a decision to delete the secrets of an agent that none of Keep names.
+type SecretPrune struct {
+	Agent string
+	Keep  []agentconfig.Spec
+}
+
+// DueSecretPrunes returns the idle agents that may have secrets which they no longer need. The caller
+// prunes them before it starts another change or download. A rollback arrives from the cluster, and
+// can fetch its secrets again. A hive that has not heard from the cluster prunes nothing.
+func (p *Plan) DueSecretPrunes() (due []SecretPrune) {
+	for _, a := range p.sorted {
+		use := secretUse{accepted: a.config, known: true}
+		if a.desiredState != "" {
+			use.declared = a.desiredConfig
+		}
+		if a.running {
+			use.applied = a.appliedConfig
+		}
+		if a.change != nil || a.fetching != "" {
+			a.prunedFor = secretUse{}
+		} else if p.seenLive && use != a.prunedFor {
+			a.prunedFor = use
+			declared, _ := ParseConfig(use.declared)
+			applied, _ := ParseConfig(use.applied)
+			due = append(due, SecretPrune{a.name, []agentconfig.Spec{declared, a.spec, applied}})
+		}
+	}
+	return due
 }
 
 // deferAcceptance reports whether the agent's valid, declared config must be staged before it is

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -116,4 +117,41 @@ func TestStaging_StoppedVersionIsNotStartedDuringADownload(t *testing.T) {
 	s.expectChanges("up")
 	s.fetch("")
 	s.expectChanges("up " + configWithFile("v2"))
+}
+
+func TestSecretPrunes_KeepWhatMayStillRun(t *testing.T) {
+	s := runningV1(t)
+	expect := func(when, want string) {
+		t.Helper()
+		var kept []string
+		for _, due := range s.DueSecretPrunes() {
+			for _, spec := range due.Keep {
+				for _, f := range spec.Files {
+					kept = append(kept, *f.Text)
+				}
+			}
+		}
+		if got := strings.Join(slices.Compact(kept), " "); got != want {
+			t.Errorf("%s: keeps %q, want %q", when, got, want)
+		}
+	}
+	s.seenLive = false
+	expect("without the cluster", "")
+	s.seenLive = true
+	expect("after the start", "v1")
+	expect("without a change", "")
+
+	s.declare(wire.Up, configWithFile("v2"))
+	s.DueFetches(s.now)
+	expect("during a download", "")
+	s.FinishFetch("a", "no space left", s.now)
+	expect("after a failed download", "v2 v1")
+	s.declare(wire.Up, configWithFile("v1"))
+	expect("after a withdrawal", "v1")
+
+	s.declare(wire.Up, configWithFile("v3"))
+	s.fetch("")
+	expect("before the restart", "v3 v1")
+	s.run()
+	expect("after the restart", "v3")
 }
