@@ -5,6 +5,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -56,5 +57,46 @@ func TestSledAsHive(t *testing.T) {
 		mustRequest(t, f.nc, "muster.join.reset.r1", `{"confirm":"r1","force":true}`, wire.HeaderTimeout, "20s").mustSucceed(t)
 		labelled("hd", "")
 		labelled("hb", "part:913-0000019 rack:moved serial:b")
+	})
+}
+
+// Labels select secrets, so a sled cannot get the hive of another host labelled by naming it.
+func TestSledAsHive_NeedsTheHivesRole(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		hives := map[string]string{"a": "other", "b": "unknown", "c": "late", "d": "released"}
+		s := startAuthServer(t, "conf", "", "operator", "admin", "function:join", "function:declare", "hive:other",
+			"sled:913-0000019:a", "sled:913-0000019:b", "sled:913-0000019:c", "sled:913-0000019:d")
+		for _, name := range []string{wire.Declare, wire.Join} {
+			launch(t, s.argsAs("function."+name, "serve", name, "--http", "127.0.0.1:0")...).waitReady()
+		}
+		report := func(hive, body string) {
+			t.Helper()
+			if _, err := s.connect("admin.admin").Request(wire.KeySubject(wire.BucketReported, hive), []byte(body), startLimit); err != nil {
+				t.Fatal(err)
+			}
+		}
+		report("released", `{"wanted_revision":0,"agents":{}}`)
+		launch(t, s.argsAs("hive.other", "hive", "--name", "other")...)
+		for serial, hive := range hives {
+			launch(t, s.argsAs("sled.913-0000019."+serial, "sled", "--part", "913-0000019", "--serial", serial, "--store", t.TempDir(), "--hive", hive)...)
+		}
+		f := &sledFleet{t: t, nc: s.connect("operator.operator")}
+		f.startJoin("r1", "172.20.15.22", "a", "b", "c", "d")
+		time.Sleep(time.Minute)
+		report("late", `{"version":"4","sled":{"part_number":"913-0000019","serial_number":"c"}}`)
+		time.Sleep(15 * time.Second)
+
+		var status struct {
+			Problems []wire.SledProblem `json:"problems"`
+		}
+		mustRequest(t, f.nc, "muster.join.status.r1", "").mustDecode(t, &status)
+		for serial, hive := range hives {
+			var has wire.Labelled
+			mustRequest(t, f.nc, "muster.declare.label."+hive, "").mustDecode(t, &has)
+			isRefused, advice := serial == "a" || serial == "b", "the role sled:913-0000019:"+serial+":"+hive
+			if (len(has.Labels) == 0) != isRefused || strings.Contains(fmt.Sprint(status), advice) != isRefused {
+				t.Errorf("hive %s has the labels %v; status: %v", hive, has.Labels, status)
+			}
+		}
 	})
 }

@@ -40,6 +40,9 @@ type Report struct {
 	Features []string `json:"features,omitempty"`
 	// Version is the version of the Muster program that wrote the report. Older hives omit it.
 	Version string `json:"version,omitzero"`
+	// Sled is the sled in whose process the hive runs, if any. Only that sled gets the hive labelled.
+	// Hives that omit Version omit it too.
+	Sled Baseboard `json:"sled,omitzero"`
 }
 
 // Features of an agent's config that older hives do not support. A hive lists those that it

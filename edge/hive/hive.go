@@ -60,7 +60,8 @@ type Config struct {
 	// IP address or host name at which clients reach the agents; "" for the local address of the
 	// NATS connection
 	Address string
-	Version string // the program's version, for the hive's reports
+	Version string         // the program's version, for the hive's reports
+	Sled    wire.Baseboard // the sled in the same process, if any; see [wire.Report.Sled]
 
 	clockOffset *atomic.Int64 // nanoseconds added to the system clock; only tests set it
 }

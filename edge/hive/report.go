@@ -51,7 +51,7 @@ func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 	}
 	h.reports.nextAt = time.Time{}
 	r := h.plan.StartReport(h.store.problem(), now)
-	r.Version = h.Version
+	r.Version, r.Sled = h.Version, h.Sled
 	previous := h.reports.revision
 	h.tasks.Go(func() {
 		put, err := h.putReport(ctx, &r, previous)

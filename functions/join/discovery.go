@@ -50,11 +50,12 @@ func (a announcement) rack() (id string, epoch uint64) {
 
 // trackedRack is the cached state of a rack whose ID appears in announcements.
 type trackedRack struct {
-	name       string           // "" until a record with the rack's ID is found
-	searchedAt time.Time        // time of the last search for that record
-	epoch      uint64           // highest epoch known to be committed
-	expunged   []wire.Baseboard // removed sleds that have not confirmed erasing their state
-	dirty      bool             // the rack must be reconciled in the next pass
+	name        string           // "" until a record with the rack's ID is found
+	searchedAt  time.Time        // time of the last search for that record
+	epoch       uint64           // highest epoch known to be committed
+	expunged    []wire.Baseboard // removed sleds that have not confirmed erasing their state
+	unconfirmed []wire.Baseboard // see [function.unconfirmedHives]; each is checked again when it announces itself
+	dirty       bool             // the rack must be reconciled in the next pass
 }
 
 const (
@@ -129,7 +130,7 @@ func (d *sledDiscovery) observe(r wire.Revision, now time.Time) {
 		d.racks[id] = rack
 	}
 	changed := rack.epoch != 0 && epoch > rack.epoch || current.Hive != previous.Hive || current.Hive != "" && current.Started != previous.Started
-	rack.dirty = rack.dirty || previous.receivedAt.IsZero() && epoch != 0 || changed
+	rack.dirty = rack.dirty || previous.receivedAt.IsZero() && epoch != 0 || changed || slices.Contains(rack.unconfirmed, current.Baseboard)
 	rack.epoch = max(rack.epoch, epoch)
 }
 
@@ -208,10 +209,8 @@ func (d *sledDiscovery) reconcileRack(ctx context.Context, id string, rack *trac
 		return nil
 	}
 	d.f.ensureCompletion(rack.name, base) // resume the final step of the join, if a restart interrupted it
-	if base.Clone().UpdateHives(sleds) {
-		if err := d.f.updateRecord(ctx, rack.name, func(doc *machine.Record) bool { return doc.UpdateHives(sleds) }); err != nil {
-			return err
-		}
+	if err := d.recordHives(ctx, rack, base, sleds); err != nil {
+		return err
 	}
 	// During a membership change, the record lists the removed sleds only after the commit. If the
 	// commit is in progress, keep the rack dirty, so that the next pass reads the record again.
@@ -228,6 +227,24 @@ func (d *sledDiscovery) reconcileRack(ctx context.Context, id string, rack *trac
 		}
 	}
 	return d.f.dismiss(ctx, rack.name, base, slices.DeleteFunc(candidates, func(b wire.Baseboard) bool { return !base.Stray(b) }))
+}
+
+// recordHives updates the hives in a rack's record. A sled whose hive is unconfirmed counts as having none.
+func (d *sledDiscovery) recordHives(ctx context.Context, rack *trackedRack, base *machine.Record, sleds []wire.Identity) (err error) {
+	if rack.unconfirmed, err = d.f.unconfirmedHives(ctx, base, sleds); err != nil {
+		return err
+	}
+	// A sled that is no member in base was not checked, and may be one by the time of the update.
+	sleds = slices.DeleteFunc(slices.Clone(sleds), func(s wire.Identity) bool { return !slices.Contains(base.Members(), s.Baseboard) })
+	for i, s := range sleds {
+		if slices.Contains(rack.unconfirmed, s.Baseboard) {
+			sleds[i].Hive = ""
+		}
+	}
+	if !base.Clone().UpdateHives(sleds) {
+		return nil
+	}
+	return d.f.updateRecord(ctx, rack.name, func(doc *machine.Record) bool { return doc.UpdateHives(sleds) })
 }
 
 // dismiss orders the removed sleds to erase their state of the rack, and records which did. base is

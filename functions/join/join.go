@@ -62,9 +62,12 @@ type Deps struct {
 	// Label calls the declare.label op for a hive that runs on a sled. If it is nil, no hives are
 	// labeled.
 	Label func(ctx context.Context, hive string, body wire.Label, reply *wire.Labelled) error
-	NewID func() string // generates a UUID
-	Now   func() time.Time
-	Log   *slog.Logger // nil disables logging
+	// Report reads the latest report of a hive. It fails with [errors.ErrUnsupported] if the NATS user
+	// may not read it. In that case, or if it is nil, any hive that a sled names is labeled.
+	Report func(ctx context.Context, hive string) (wire.Revision, error)
+	NewID  func() string // generates a UUID
+	Now    func() time.Time
+	Log    *slog.Logger // nil disables logging
 }
 
 // function is the state that the handlers and the driver share within one replica.
@@ -112,6 +115,7 @@ func New(deps Deps) spec.Function {
 		Buckets: []spec.Use{
 			{Bucket: spec.Racks, Writes: true, Views: true}, {Bucket: spec.Networks, Writes: true, Log: true}, {Bucket: spec.Sleds},
 		},
+		Keys: []spec.Key{{Bucket: wire.BucketReported, Key: "*", Added: true}}, // see unconfirmedHives
 		Asks: append(sledOps(), spec.Ask{Function: wire.Sled, Subject: wire.SledSubjects(wire.SledRackState), Added: true},
 			spec.Ask{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "label", "*"), Added: true}),
 		Glance: statusSection,

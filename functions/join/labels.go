@@ -8,8 +8,44 @@ import (
 	"slices"
 
 	"muster/functions/join/machine"
+	"muster/internal/fleet"
 	"muster/wire"
 )
+
+// unconfirmedHives returns the members of a rack that announce a new hive whose report does not name
+// them. Labels select apps and so their secrets, and a sled can announce any name. But it can write the
+// report only of a hive that its NATS user may act as.
+func (f *function) unconfirmedHives(ctx context.Context, r *machine.Record, sleds []wire.Identity) (unconfirmed []wire.Baseboard, err error) {
+	next := r.Clone()
+	next.UpdateHives(sleds)
+	for _, h := range next.Hives[len(r.Hives):] {
+		if confirmed, err := f.confirms(ctx, h); err != nil {
+			return nil, fmt.Errorf("read the report of hive %s: %w", h.Name, err)
+		} else if !confirmed {
+			unconfirmed = append(unconfirmed, h.Sled)
+		}
+	}
+	return unconfirmed, nil
+}
+
+// confirms reports whether a hive says that it runs on h.Sled. It believes the sled if the hive's release
+// is too old to say, or if this replica has an older NATS user, which may not read reports.
+func (f *function) confirms(ctx context.Context, h machine.Hive) (bool, error) {
+	if f.Report == nil {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, sledTimeout)
+	defer cancel()
+	stored, err := f.Report(ctx, h.Name)
+	if errors.Is(err, errors.ErrUnsupported) {
+		f.log.Warn("cannot verify that the sled runs the hive that it names; to allow that, run muster perms again", "sled", h.Sled, "hive", h.Name)
+		return true, nil
+	} else if err != nil || stored.Absent() {
+		return false, err
+	}
+	report, err := fleet.DecodeReport(stored.Value)
+	return err == nil && (report.Sled == h.Sled || report.Version == ""), nil
+}
 
 // syncLabels sets or removes the labels "rack", "part" and "serial" of the hives that run on the
 // rack's sleds. base is a snapshot of the rack's stored record, which lists the hives whose labels

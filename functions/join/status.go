@@ -3,6 +3,7 @@ package join
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -34,6 +35,11 @@ func (f *function) status(ctx context.Context, r *spec.Request[struct{}]) (any, 
 	if others := f.racksSharingSubnet(ctx, rack, record); len(others) > 0 {
 		// Problems are listed per sled, so attach this one to the first sled.
 		s.AddProblem(record.Peers[:1], "its rack shares "+record.RackSubnet+" with rack "+strings.Join(others, ", ")+"; reset one of the racks and start it with another rack_subnet")
+	}
+	unconfirmed, _ := f.unconfirmedHives(ctx, record, f.announcements().byRack[record.RackID]) // the status is useful without them
+	for _, b := range unconfirmed {
+		s.AddProblem([]wire.Baseboard{b}, fmt.Sprintf("names the hive %s, which is not labelled because it does not report from this sled; correct the sled's --hive, "+
+			"or give the sled the role sled:%s:%s:%[1]s and stop any other hive of that name", announced[b].Hive, b.PartNumber, b.SerialNumber))
 	}
 	return s, nil
 }

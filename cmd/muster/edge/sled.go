@@ -110,7 +110,7 @@ func (c sledRun) Run(ctx context.Context, std cli.Streams) (err error) {
 	if err != nil {
 		return err
 	}
-	hiveChecks, stopHive, err := c.startHive(ctx, log, std)
+	hiveChecks, stopHive, err := c.startHive(ctx, baseboard, log, std)
 	if err != nil {
 		return errors.Join(err, s.Close())
 	}
@@ -147,7 +147,7 @@ func (c sledRun) validateFlags() error {
 // The hive gets its own NATS connection, with a hive's inbox prefix. Other sleds may publish to
 // this sled's inboxes. If the hive shared the sled's connection, they could therefore forge the
 // reply from which the hive reads its declaration.
-func (c sledRun) startHive(ctx context.Context, log *slog.Logger, std cli.Streams) (checks func(context.Context) []runtime.Check, stop func(), err error) {
+func (c sledRun) startHive(ctx context.Context, baseboard wire.Baseboard, log *slog.Logger, std cli.Streams) (checks func(context.Context) []runtime.Check, stop func(), err error) {
 	if c.Hive == nil {
 		return func(context.Context) []runtime.Check { return nil }, func() {}, nil
 	}
@@ -169,6 +169,7 @@ func (c sledRun) startHive(ctx context.Context, log *slog.Logger, std cli.Stream
 	if err != nil {
 		return nil, nil, errors.Join(err, bus.Close(ctx))
 	}
+	host.Sled = baseboard
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {

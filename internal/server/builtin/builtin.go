@@ -9,6 +9,7 @@ package builtin
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -75,6 +76,13 @@ var table = []entry{
 			},
 			Label: func(ctx context.Context, hive string, body wire.Label, reply *wire.Labelled) error {
 				return p.Bus.Ask(ctx, wire.Subject(wire.Declare, "label", hive), body, reply)
+			},
+			Report: func(ctx context.Context, hive string) (wire.Revision, error) {
+				report, err := p.Bus.Last(ctx, wire.BucketReported, hive)
+				if errors.Is(err, runtime.ErrNotPermitted) {
+					err = errors.ErrUnsupported
+				}
+				return report, err
 			},
 			NewID: uuid.NewString, Now: time.Now, Log: p.Log,
 		}
