@@ -5,6 +5,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/runtime/natstest"
 	"muster/wire"
 )
 
@@ -23,4 +24,17 @@ func useRegistry(t *testing.T, operator, reader *nats.Conn) {
 		t.Errorf("the registry lists %+v", list)
 	}
 	mustRequest(t, operator, "muster.registry.remove.demo", "", "Muster-Request-Id", "once").mustSucceed(t)
+}
+
+// useDeadLetters replays and discards the dead letters of useTriggers.
+func useDeadLetters(t *testing.T, operator, reader *nats.Conn) {
+	t.Helper()
+	natstest.Eventually(t, startLimit, "two triggers are dead", func() bool {
+		var list wire.DeadLetters
+		mustRequest(t, reader, "muster.registry.letters", "").mustDecode(t, &list)
+		return len(list.Letters) >= 2
+	})
+	mustRequest(t, operator, "muster.registry.letter.1", "").mustDecode(t, &wire.DeadLetter{})
+	mustRequest(t, operator, "muster.registry.replay.1", "").mustDecode(t, &wire.DeadLetterRemoved{})
+	mustRequest(t, operator, "muster.registry.discard.2", "").mustDecode(t, &wire.DeadLetterRemoved{})
 }

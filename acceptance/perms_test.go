@@ -106,6 +106,7 @@ func TestPerms_AreSufficientAndMinimal(t *testing.T) {
 		mustRequest(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).mustSucceed(t)
 		useAssetsAsHive(t, operator, s.connect("hive.h1"))
 		useTriggers(t, s.connect("trigger.trigger"))
+		useDeadLetters(t, operator, reader)
 		if err := s.connect("dead.dead").Publish("muster.trigger.nosuch.op", nil); err != nil { // a function must dead-letter it
 			t.Fatal(err)
 		}

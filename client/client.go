@@ -10,7 +10,7 @@
 //   - [File] and [Secret] store what agents' configs refer to.
 //   - [Resolve] provides service discovery.
 //   - [Join] adds racks to the fleet.
-//   - [Registry] lists the custom functions, which [Call] calls.
+//   - [Registry] lists the custom functions, which [Call] calls, and manages dead letters.
 //
 // For example, this call declares that the agent "web" should run on the hive "h1":
 //

@@ -27,6 +27,26 @@ func (c RegistryCalls) Remove(ctx context.Context, function string) (*wire.Unreg
 	return call[wire.Unregistered](ctx, c.f, "remove", nil, function)
 }
 
+// Letters returns one page of the dead letters of all functions, without their contents.
+func (c RegistryCalls) Letters(ctx context.Context, page wire.Page) (*wire.DeadLetters, error) {
+	return read[wire.DeadLetters](ctx, c.f, "letters", page)
+}
+
+// Letter returns the dead letter with the given decimal number. Its secret values are masked.
+func (c RegistryCalls) Letter(ctx context.Context, number string) (*wire.DeadLetter, error) {
+	return read[wire.DeadLetter](ctx, c.f, "letter", nil, number)
+}
+
+// Replay publishes a dead letter as a trigger again, and removes it. A repeat changes nothing.
+func (c RegistryCalls) Replay(ctx context.Context, number string) (*wire.DeadLetterRemoved, error) {
+	return call[wire.DeadLetterRemoved](ctx, c.f, "replay", nil, number)
+}
+
+// Discard removes a dead letter. A repeat changes nothing.
+func (c RegistryCalls) Discard(ctx context.Context, number string) (*wire.DeadLetterRemoved, error) {
+	return call[wire.DeadLetterRemoved](ctx, c.f, "discard", nil, number)
+}
+
 // Call calls an op of a custom function on the record with the given key. A failure is a
 // [*wire.Error], whose Code may be one that the function defines.
 func Call[Reply, Body any](ctx context.Context, nc *nats.Conn, name, op, key string, body Body) (*Reply, error) {

@@ -142,7 +142,8 @@ const (
 
 // Error codes that concern custom functions.
 const (
-	// RecordNotFound means that a custom function has no record with this key.
+	// RecordNotFound means that a custom function has no record with this key, or that no dead
+	// letter has this number.
 	RecordNotFound Code = "RecordNotFound"
 	// FunctionRunning means that registry.remove was rejected because the function has a replica.
 	FunctionRunning Code = "FunctionRunning"

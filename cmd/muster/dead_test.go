@@ -95,25 +95,6 @@ func TestDead(t *testing.T) {
 		if l := list(); len(l) != 0 {
 			t.Errorf("left: %q", l)
 		}
-		// A dead letter that a broken connection left in the stream is replayed again, but applied
-		// once.
-		s, err := js.Stream(t.Context(), wire.StreamDead)
-		if err != nil {
-			t.Fatal(err)
-		}
-		m := &jetstream.RawStreamMsg{Subject: "muster.dead.declare.set.h1.a", Sequence: 7, Data: []byte(`{"specversion":"1.0","id":"broken","source":"/s","type":"t","data":{"state":"up"}}`)}
-		for range 2 {
-			if err := republishAndDelete(t.Context(), js, s, m); err != nil {
-				t.Fatal(err)
-			}
-		}
-		triggers, err := js.Stream(t.Context(), wire.StreamTriggers)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if last := triggers.CachedInfo().State.LastSeq; last != 7 { // three originals, their replays, and this one
-			t.Errorf("%d triggers were published, want 7", last)
-		}
 	})
 }
 

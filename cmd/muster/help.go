@@ -45,7 +45,7 @@ var helpGroups = []helpGroup{
 		{"new", "Create a Go module for your own function"},
 		{"call", "Send one request and print the reply"},
 		{"registry", "List and remove your own functions"},
-		{"dead", "List, show and replay triggers that failed"},
+		{"dead", "List, show, replay and discard triggers that failed"},
 	}},
 	{"Agents and services", []helpLine{
 		{"declare", "View and change the agents and labels of hives"},

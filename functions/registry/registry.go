@@ -7,6 +7,8 @@
 //     registry create the function's storage. The latest ones are its status.
 //   - A custom function reads the events that it reacts to from the registry.
 //
+// The registry also lists, shows, replays and discards the dead letters of all functions for operators.
+//
 // While no replica of the registry runs, custom functions keep serving requests, but their reactions
 // wait, and a new function cannot start.
 package registry
@@ -21,6 +23,7 @@ import (
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/runtime/store"
+	"muster/runtime/trigger"
 	"muster/wire"
 )
 
@@ -32,6 +35,7 @@ type Deps struct {
 type registry struct {
 	bus     *runtime.Bus
 	entries *store.Store[*entry]
+	dead    trigger.DeadLetters
 	now     func() time.Time // by the NATS server's clock
 }
 
@@ -41,13 +45,14 @@ func New(deps Deps) runtime.Function {
 	if deps.Bus != nil {
 		bucket := deps.Bus.Bucket(spec.Functions)
 		r.entries, r.now = runtime.Store(bucket, entryCodec), bucket.Now
+		r.dead.JS = deps.Bus.Account().Link().JS
 	}
 	function := []string{"function"}
 	return runtime.Function{
-		Name: wire.Registry, Version: "1.0.0", Description: "keeps track of your own functions", Added: true, Provisions: true,
+		Name: wire.Registry, Version: "1.0.0", Description: "keeps track of your own functions", Added: true, Provisions: true, Replays: true,
 		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}},
 		Glance:  &spec.StatusSection{Title: "functions", More: listCommand, Ops: []string{"list"}, Optional: true, Look: summarize},
-		Ops: []runtime.Op{
+		Ops: append([]runtime.Op{
 			runtime.NewOp[wire.Page, wire.CustomFunctions](runtime.Op{
 				Name: "list", Description: "list the custom functions with their replicas and problems", Command: spec.Command{Lists: "function"},
 			}, r.list),
@@ -62,7 +67,7 @@ func New(deps Deps) runtime.Function {
 			runtime.NewOp[custom.EventQuery, custom.EventPage](runtime.Op{
 				Name: custom.OpEvents, Description: "read events for a custom function's reaction", IDs: []string{"function", "kind"}, Private: true,
 			}, r.events),
-		},
+		}, r.deadLetterOps()...),
 	}
 }
 

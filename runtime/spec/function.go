@@ -62,6 +62,9 @@ type Function struct {
 	// Provisions means that the function creates and reads the streams of custom functions.
 	Provisions bool
 
+	// Replays means that the function reads and deletes dead letters, and may publish any trigger.
+	Replays bool
+
 	// Preferred, if not nil, is called with whether this replica should do the function's background
 	// writes. That is true of the preferred writer, and of all replicas while there is none. It is
 	// called several times a second, and must not block.

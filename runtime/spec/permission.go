@@ -123,8 +123,8 @@ func TriggerPermissions(fns []Function, inbox string) Permissions {
 // replay them, the user may publish any trigger.
 func DeadPermissions(inbox string) Permissions {
 	p := newGrants(inbox)
-	const stream = wire.StreamDead
-	p.publish(wire.APIStreamInfo(stream), wire.APIMessageGet(stream), wire.APIDirectGet(stream), wire.APIMessageDelete(stream), wire.AllTriggers())
+	p.addReplaying()
+	p.publish(wire.APIDirectGet(wire.StreamDead)) // for `muster dead` of older releases
 	return p.permissions()
 }
 
@@ -169,6 +169,9 @@ func (g *grants) addFunction(fn *Function) {
 	}
 	if fn.Provisions {
 		g.addProvisioning()
+	}
+	if fn.Replays {
+		g.addReplaying()
 	}
 	for _, use := range fn.Buckets {
 		g.addBucket(use)
@@ -251,6 +254,12 @@ var anyTriggerConsumerInfo = wire.APIConsumerInfo(wire.StreamTriggers, "*")
 func (g *grants) addDeadLettering() {
 	const stream = wire.StreamTriggers
 	g.publish(anyTriggerConsumerInfo, wire.APIMessageGet(stream), wire.APIMessageDelete(stream), wire.DeadSubjects())
+}
+
+// addReplaying grants reading and deleting dead letters, and publishing them as triggers.
+func (g *grants) addReplaying() {
+	const stream = wire.StreamDead
+	g.publish(wire.APIStreamInfo(stream), wire.APIMessageGet(stream), wire.APIMessageDelete(stream), wire.AllTriggers())
 }
 
 // addBucket grants inspecting and creating a bucket and reading from its leader, plus the access

@@ -18,7 +18,8 @@ import (
 
 // newDeadLetter builds the dead letter for a trigger that has failed permanently. The dead letter
 // is the original message plus headers with the reason. If it exceeds limit bytes, the data is
-// dropped. If it is still too large, so are the original headers. The reason is always kept.
+// dropped. If it is still too large, so are the original headers. The reason is always kept. A
+// trigger for the function secret keeps neither, because they may hold a secret's value.
 //
 // Every replica computes the same message id for a trigger, so that the server deduplicates dead
 // letters. The id includes the time at which the trigger was stored, because a recreated stream
@@ -33,16 +34,28 @@ func newDeadLetter(trigger *nats.Msg, e *wire.Error, deliveries int, sequence ui
 	header := plainHeaders(trigger.Header)
 	maps.Copy(header, reason)
 	msg := &nats.Msg{Subject: wire.DeadSubject(trigger.Subject), Header: header, Data: trigger.Data}
+	if isSecret(trigger.Subject) {
+		msg.Header, msg.Data = reason, nil
+	}
 	const reserve = 1024 // bytes reserved for the headers that are added on publish
 	if int64(msg.Size())+reserve > limit {
 		msg.Data = nil
-		msg.Header[wire.HeaderDeadError] = []string{wire.OneLine(e.Message) + " (the trigger's data was too large to keep)"}
+		msg.Header[wire.HeaderDeadError] = []string{wire.OneLine(e.Message) + dataTooLarge}
 	}
 	if int64(msg.Size())+reserve > limit {
 		msg.Header = reason
 	}
 	msg.Header[nats.MsgIdHdr] = []string{strconv.FormatInt(stored.UnixNano(), 36) + "-" + strconv.FormatUint(sequence, 10)}
 	return msg
+}
+
+// dataTooLarge ends the error of a dead letter whose data was dropped. Stored dead letters have no
+// other mark of that, so the text must not change.
+const dataTooLarge = " (the trigger's data was too large to keep)"
+
+// isSecret reports whether subject is that of a trigger for the function secret, with or without an op.
+func isSecret(subject string) bool {
+	return strings.HasPrefix(subject+".", wire.TriggerSubject(wire.Secret, ""))
 }
 
 // DeadLetter returns the dead letter of at most limit bytes for a trigger that was never delivered.

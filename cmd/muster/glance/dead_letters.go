@@ -12,8 +12,7 @@ const (
 )
 
 // deadTriggers builds the "dead triggers" section of the summary. The section uses only the
-// dead-letter stream's info, because only NATS users with Muster's role "dead" may read the
-// messages.
+// dead-letter stream's info, so that it needs no replica of the registry.
 func (s *survey) deadTriggers() (sum spec.Summary, err error) {
 	if s.deadErr != nil {
 		return sum, s.deadErr
