@@ -45,6 +45,17 @@ func TestServer_ReplaysADeadLetterOnlyToItsFunction(t *testing.T) {
 	}
 }
 
+func TestServer_UserAddWarnsOfTriggerRoles(t *testing.T) {
+	t.Parallel()
+	c := startServerCluster(t, 1)
+	for role, want := range map[string]string{"dead:d": "deprecated", "trigger": "run any command", "reader:r": ""} {
+		p := c.run("user", "add", role, "--context", c.admin(0))
+		if notice := p.err.String(); p.exitCode != 0 || !strings.Contains(notice, want) || (notice == "") != (want == "") || strings.Count(p.out.String(), "\n") != 1 {
+			t.Errorf("%s: exit %d, output %q, notice %q", role, p.exitCode, p.out, notice)
+		}
+	}
+}
+
 func TestServer_OperatorsManageDeadLetters(t *testing.T) {
 	t.Parallel()
 	c := startServerCluster(t, 1)

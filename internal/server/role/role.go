@@ -33,7 +33,7 @@ const (
 	Operator = "operator"     // sends any request
 	Trigger  = "trigger"      // publishes triggers
 	Reader   = "reader"       // sends read-only requests and subscribes to events
-	Dead     = "dead"         // inspects and replays dead-lettered triggers
+	Dead     = "dead"         // deprecated: reads dead letters, and publishes any trigger
 	Admin    = "admin"        // has full access to the functions' account, for manual repairs
 	Backend  = "backend"      // registers and renews service discovery entries
 	Listener = "listener"     // reads the events stream through one durable consumer
@@ -93,6 +93,19 @@ func (r Role) User() string { return r.Kind + "." + strings.Join(r.Names, ".") }
 
 // String returns the role in command-line form.
 func (r Role) String() string { return r.Kind + ":" + strings.Join(r.Names, ":") }
+
+// Notice returns what to tell someone who creates a user whose role is more powerful than its name
+// suggests, and "" for other roles.
+func (r Role) Notice() string {
+	const power = "may publish triggers, so it can run any command on a hive that runs agents, and thereby obtain any secret"
+	switch r.Kind {
+	case Trigger:
+		return "the role trigger " + power
+	case Dead:
+		return "the role dead is deprecated; operators can use muster dead. It reads the BGP keys in dead letters, and " + power
+	}
+	return ""
+}
 
 // HiveName returns the name of the hive that the role acts as, or "" if there is none.
 func (r Role) HiveName() string {

@@ -67,7 +67,7 @@ func asAdmin(ctx context.Context, flags connection.Flags, action string, do func
 
 type userAdd struct {
 	connection.Flags
-	Role   string            `arg:"" help:"hive:NAME, sled:PART:SERIAL[:HIVE], operator:NAME, reader:NAME, admin:NAME, trigger:NAME, dead:NAME, listener:NAME, function:NAME or backend:SERVICE[:NAME]. With just hive, each host enrols under its own new name."`
+	Role   string            `arg:"" help:"hive:NAME, sled:PART:SERIAL[:HIVE], operator:NAME, reader:NAME, admin:NAME, trigger:NAME, dead:NAME (deprecated), listener:NAME, function:NAME or backend:SERVICE[:NAME]. With just hive, each host enrols under its own new name."`
 	Uses   int               `default:"1" placeholder:"N" help:"Number of hosts that may enrol with the token, for the role hive without a name (default ${default})."`
 	Labels map[string]string `mapsep:"," placeholder:"KEY=VALUE,..." help:"Labels that a hive gets when it enrols."`
 	grantFlags
@@ -92,6 +92,9 @@ func (c userAdd) Run(ctx context.Context, std cli.Streams) (err error) {
 		defer cancel()
 		if token.Cluster, err = users.Call[users.Cluster](ctx, nc, users.OpAdd, request); err == nil {
 			fmt.Fprintln(std.Out, token.Text())
+			if r, err := role.Parse(token.Role); err == nil && r.Notice() != "" {
+				fmt.Fprintln(std.Err, "muster:", r.Notice())
+			}
 		}
 		return err
 	})
