@@ -54,22 +54,30 @@ type Board struct {
 	cached glance.Summary
 }
 
-// ListenWithPages binds addr and serves the whole board until Close, with data from poller.
+// ListenWithPages binds addr and serves the whole board until Close, with data from poller. It
+// refuses requests for any host but addr's and loopback names.
 func ListenWithPages(addr string, poller *glance.Poller) (*Board, error) {
-	return listen(addr, poller.Poll, poller)
+	return ListenForHosts(addr, nil, poller)
+}
+
+// ListenForHosts is like [ListenWithPages], but also serves requests for the given host names and
+// IP addresses.
+func ListenForHosts(addr string, hosts []string, poller *glance.Poller) (*Board, error) {
+	return listen(addr, hosts, poller.Poll, poller)
 }
 
 // Listen is like [ListenWithPages], but serves only the overview. poll must return the current
 // status summary. It is never called concurrently.
 func Listen(addr string, poll func(context.Context) glance.Summary) (*Board, error) {
-	return listen(addr, poll, nil)
+	return listen(addr, nil, poll, nil)
 }
 
-func listen(addr string, poll func(context.Context) glance.Summary, src pages.Source) (*Board, error) {
+func listen(addr string, hosts []string, poll func(context.Context) glance.Summary, src pages.Source) (*Board, error) {
 	l, err := network.Listen(addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen for the board: %w", err)
 	}
+	hosts = append([]string{addr, l.Addr().String()}, hosts...)
 	ctx, stop := context.WithCancel(context.Background())
 	b := &Board{
 		URL: "http://" + l.Addr().String(), stop: stop, viewers: make(chan struct{}, maxViewers),
@@ -89,7 +97,9 @@ func listen(addr string, poll func(context.Context) glance.Summary, src pages.So
 			w.Header().Set("Content-Security-Policy", contentSecurityPolicy)
 			w.Header().Set("X-Content-Type-Options", "nosniff")
 			w.Header().Set("Cache-Control", "no-store")
-			mux.ServeHTTP(w, r)
+			if checkHost(w, r, hosts) {
+				mux.ServeHTTP(w, r)
+			}
 		}),
 	}
 	go b.server.Serve(l) //nolint:errcheck // returns http.ErrServerClosed after Close; other errors cannot be handled here

@@ -36,7 +36,7 @@ func withBoard(t *testing.T, text string, test func(*testing.T, *fixture)) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := &fixture{t: t, replies: repliesWithText(text)}
 		var err error
-		if f.board, err = listen("127.0.0.1:0", func(context.Context) glance.Summary { return summaryWithText(text) }, f); err != nil {
+		if f.board, err = listen("127.0.0.1:0", []string{"board.example", "fd00:0::1"}, func(context.Context) glance.Summary { return summaryWithText(text) }, f); err != nil {
 			t.Fatal(err)
 		}
 		defer f.board.Close()

@@ -175,6 +175,9 @@ type Command struct {
 
 	SecretFile   string   `placeholder:"FILE" help:"A secret from muster server keygen, with which the values of muster secret are sealed. Give all replicas the same one, and keep a copy (default: values are stored in clear)."`
 	MaxFileStore byteSize `placeholder:"SIZE" help:"The max_file_store of the NATS servers, such as 10GB. A cluster does not report this limit to clients, so pass it to get a warning before storage is full."`
+
+	BoardHosts   hostList `placeholder:"HOST,..." help:"Host names and IP addresses under which browsers may open the board, besides loopback names and the host of --board."`
+	BoardContext string   `placeholder:"NAME" help:"NATS context of a user with the role reader, with which the board connects. By default it uses this process's user."`
 }
 
 // Daemon marks the command as one that runs until it is signalled. See [cli.Daemon].
@@ -204,7 +207,11 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer dns.Close()
-	stopBoard, err := startBoard(c.Board, c.Dial, std.Out)
+	boardUser := c.Flags
+	if c.BoardContext != "" {
+		boardUser = connection.Flags{NATS: c.NATS, TLSCA: c.TLSCA, Context: c.BoardContext}
+	}
+	stopBoard, err := startBoard(c.Board, c.BoardHosts, boardUser.Dial, std.Out)
 	if err != nil {
 		return err
 	}

@@ -48,6 +48,7 @@ type serverRun struct {
 	DNS          cli.Address `name:"dns" placeholder:"ADDR" help:"Address at which to answer DNS queries for services (default 127.0.0.1:9453, or a free port if that is in use)."`
 	Zone         zone.Origin `default:"muster." placeholder:"ZONE" help:"DNS zone that --dns serves (default ${default})."`
 	Board        cli.Address `placeholder:"ADDR" help:"Address for the board, a live web page of muster status. It has no login (default: disabled)."`
+	BoardHosts   hostList    `placeholder:"HOST,..." help:"Host names and IP addresses under which browsers may open the board, besides loopback names and the host of --board."`
 }
 
 // dnsDefault is the default address of the DNS server of `muster server`.
@@ -157,7 +158,7 @@ func (c serverRun) listenDNS() (*zone.Server, error) {
 
 // serve serves the functions until ctx ends.
 func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, systemd *notifier, out io.Writer) error {
-	stopBoard, err := startBoard(c.Board, n.Dial, out)
+	stopBoard, err := startBoard(c.Board, c.BoardHosts, n.DialBoard, out)
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,8 @@ type Up struct {
 	Sleds  int         `default:"5" placeholder:"N" help:"Number of demo sleds, named 913-0000019:2FAKE001 and so on (default ${default})."`
 	Hives  int         `default:"2" placeholder:"N" help:"Number of demo hives, named h1, h2 and so on (default ${default})."`
 	Runs   bool        `name:"run" help:"Let the demo hives run the commands in agents' configs, instead of only a placeholder program. Anyone who can connect to NATS can then run any command as your user."`
+
+	BoardHosts hostList `placeholder:"HOST,..." help:"Host names and IP addresses under which browsers may open the board, besides loopback names and the host of --board."`
 }
 
 // Daemon marks the command as a long-running service. See [cli.Daemon].
@@ -75,7 +77,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 	if err := p.waitReady(ctx, func(string) {}); err != nil {
 		return errors.Join(err, p.stop())
 	}
-	stopBoard, err := startBoard(c.Board, runtime.URL(url), std.Out)
+	stopBoard, err := startBoard(c.Board, c.BoardHosts, runtime.URL(url), std.Out)
 	if err != nil {
 		return errors.Join(err, p.stop())
 	}

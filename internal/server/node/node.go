@@ -67,7 +67,7 @@ type Node struct {
 	// The node's own connections: to accountUsers, to accountEnrol, and as an admin of the
 	// functions' account.
 	usersConn, enrolConn, insideConn *nats.Conn
-	functionsKey                     enrol.Key
+	functionsKey, boardKey           enrol.Key
 
 	audit       *audit.Recorder
 	confirmedAt atomic.Pointer[time.Time] // see [Node.isStale]
@@ -114,7 +114,7 @@ func (n *Node) start() error {
 	n.log.applied.Store(seq)
 	logins := []login{
 		{name: "node", account: accountUsers, permissions: everything}, {name: "node", account: accountEnrol, permissions: everything},
-		{name: "node", account: role.AccountInside, permissions: everything}, loginOf(functionsRole),
+		{name: "node", account: role.AccountInside, permissions: everything}, loginOf(functionsRole), loginOf(boardRole),
 	}
 	keys := make([]enrol.Key, len(logins))
 	for i, l := range logins {
@@ -134,7 +134,7 @@ func (n *Node) start() error {
 	if n.srv, err = newNATS(options); err != nil {
 		return err
 	}
-	n.auth.srv, n.functionsKey = n.srv, keys[3]
+	n.auth.srv, n.functionsKey, n.boardKey = n.srv, keys[3], keys[4]
 	if err := startNATS(n.srv, n.Log, n.disk.fail, n.auth.recordViolation); err != nil {
 		return err
 	}
@@ -170,6 +170,13 @@ var functionsRole = role.Role{Kind: role.Function, Names: []string{role.AllFunct
 // Dial connects to the node's NATS server, within the process, as the user of all functions.
 func (n *Node) Dial(options ...nats.Option) (*nats.Conn, error) {
 	return n.dial(n.functionsKey, append(options, nats.CustomInboxPrefix(functionsRole.Inbox()))...)
+}
+
+var boardRole = role.Role{Kind: role.Reader, Names: []string{"board"}}
+
+// DialBoard is like [Node.Dial], but connects as a reader.
+func (n *Node) DialBoard(options ...nats.Option) (*nats.Conn, error) {
+	return n.dial(n.boardKey, append(options, nats.CustomInboxPrefix(boardRole.Inbox()))...)
 }
 
 func (n *Node) dial(key enrol.Key, options ...nats.Option) (*nats.Conn, error) {
