@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"muster/functions/join"
 	"muster/functions/resolve"
 	"muster/internal/server/builtin"
+	"muster/internal/server/pki"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -74,9 +76,13 @@ func TestPerms_AreSufficientAndMinimal(t *testing.T) {
 		log := &trace{did: map[string]map[string]bool{}}
 		s.Server().SetLogger(log, false, true)
 		var serving []*program
+		key := filepath.Join(t.TempDir(), "secret")
+		if err := os.WriteFile(key, pki.NewSecret().Text(), 0o600); err != nil {
+			t.Fatal(err)
+		}
 		for range 2 { // the first replicas create the events stream; the second find it and check its progress
 			for _, name := range builtin.Names() {
-				serving = append(serving, launch(t, s.argsAs("function."+name, "serve", name, "--http", "127.0.0.1:0")...))
+				serving = append(serving, launch(t, s.argsAs("function."+name, "serve", name, "--http", "127.0.0.1:0", "--secret-file", key)...))
 			}
 			for _, p := range serving {
 				p.waitReady()
