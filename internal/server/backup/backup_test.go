@@ -156,7 +156,7 @@ func TestOpen_RefusesDamage(t *testing.T) {
 		}
 	}
 	for old, replacement := range map[string]string{
-		`"version":1`: `"version":2`, `{"end":true}`: ``, `{"last_seq":3}`: `{"last_seq":1}`, `"seq":2`: `"seq":2,"hdrs":"eA=="`, `KV_muster_test`: `OTHER`,
+		`"version":1`: `"version":3`, `{"end":true}`: ``, `{"last_seq":3}`: `{"last_seq":1}`, `"seq":2`: `"seq":2,"hdrs":"eA=="`, `KV_muster_test`: `OTHER`,
 		"true}\n": "true}\n{}\n",
 	} {
 		if _, err := Open(bytes.NewReader(compressed(strings.Replace(example, old, replacement, 1)))); err == nil {

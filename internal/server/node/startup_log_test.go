@@ -24,7 +24,7 @@ func TestStartupLog_WarnsOnlyOfFaults(t *testing.T) {
 		for grace, want := range map[time.Duration]bool{time.Hour: c.starting, 0: c.later} {
 			var out strings.Builder
 			log := slog.New(startupHandler{slog.NewTextHandler(&out, nil), time.Now().Add(grace)}).With("with", "attributes")
-			(&serverLogger{log: log}).Errorf("%v", errors.New(c.message))
+			(&serverLogger{onError: func(string) {}, log: log}).Errorf("%v", errors.New(c.message))
 			if (out.Len() > 0) != want {
 				t.Errorf("%q with %v left to start: logged %q", c.message, grace, &out)
 			}
@@ -33,6 +33,6 @@ func TestStartupLog_WarnsOnlyOfFaults(t *testing.T) {
 }
 
 func TestServerLogger_ClientTextIsNotAWriteError(t *testing.T) {
-	l := &serverLogger{log: slog.New(slog.DiscardHandler), writeFailed: func(message string) { t.Errorf("reported %q", message) }}
+	l := &serverLogger{onError: func(string) {}, log: slog.New(slog.DiscardHandler), writeFailed: func(message string) { t.Errorf("reported %q", message) }}
 	l.Errorf("%s - %s", "cid:5", "Critical write error")
 }
