@@ -4,6 +4,7 @@ package acceptance
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"strings"
@@ -15,6 +16,7 @@ import (
 
 	"muster/client"
 	"muster/runtime/natstest"
+	"muster/wire"
 )
 
 func TestServerCluster_Revoke(t *testing.T) {
@@ -54,9 +56,15 @@ func TestServerCluster_Revoke(t *testing.T) {
 
 	// A node that was frozen catches up when it wakes.
 	erin := c.login("operator:erin")
+	late := c.connect(erin, c.onlyNode(2))
 	c.nodes[2].freeze()
 	if p := revoke(0, "operator:erin"); p.waitExit(startLimit) != 0 || !strings.Contains(p.out.String(), "not confirmed by: "+c.hosts[2]) {
 		t.Fatalf("%v: exit %d", p, p.exitCode)
+	}
+	for i := range 200 { // the node reads these as soon as it wakes
+		if err := late.PublishRequest(fmt.Sprint("muster.declare.create.late.a", i), late.NewInbox(), []byte(`{"state":"up"}`)); err != nil {
+			t.Fatal(err)
+		}
 	}
 	c.nodes[2].signal(syscall.SIGCONT)
 	began = time.Now()
@@ -86,6 +94,10 @@ func TestServerCluster_Revoke(t *testing.T) {
 	c.waitReady()
 	for i := range c.nodes {
 		c.checkRejected(i, alice, bob, carol)
+	}
+
+	if p := c.run("declare", "view", "late", "--context", dave); !strings.Contains(p.out.String()+p.err.String(), string(wire.HiveNotDeclared)) {
+		t.Errorf("a request that was sent after the revocation is stored: %s%s", p.out, p.err)
 	}
 
 	// A node's admin cannot be locked out.

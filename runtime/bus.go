@@ -44,7 +44,7 @@ type Options struct {
 
 	// Admit, if set, is called before each request for an op that changes state or is private, and
 	// rejects it by returning an error. It must not block.
-	Admit func() error
+	Admit func(in *spec.Inbound) error
 	// Observe, if set, is called with the outcome of each request or trigger for an op that readers
 	// may not call, before that outcome is delivered. It may block, unless the op is hot or has failed
 	// before its handler ran.
@@ -62,7 +62,7 @@ type Bus struct {
 	version  string
 	tracer   spec.Tracer
 	disk     func() health.Disk // nil unless NATS runs in this process
-	admit    func() error
+	admit    func(*spec.Inbound) error
 	observe  func(context.Context, string, *Op, *spec.Inbound, *wire.Error)
 	deferred deferredReplies    // replies waiting for a reconnect
 	budget   subscriptionBudget // limits the extra subscriptions of all functions

@@ -74,7 +74,7 @@ func (x *exchange) handle() error {
 		return errTooOld()
 	}
 	if admit := x.service.bus.admit; admit != nil && !in.Trigger && (x.op.Changes || x.op.Private) {
-		if err := admit(); err != nil {
+		if err := admit(in); err != nil {
 			return err
 		}
 	}

@@ -49,6 +49,8 @@ type authenticator struct {
 	directory   users.Directory
 	connections map[uint64]string // public key, by NATS client id
 
+	revoked sync.Map // the NATS user names whose latest key is revoked
+
 	importsMu sync.Mutex
 	imported  map[string]bool // the roles of the custom functions that callers can reach
 }
@@ -190,6 +192,11 @@ func (a *authenticator) apply(c users.Change) {
 	for _, u := range c.Users {
 		if before, isKnown := a.directory.User(u.Key); u.Revoked != nil || isKnown && before.Access.Flags() != u.Access.Flags() {
 			outdated[u.Key] = true
+		}
+		if name := strings.ReplaceAll(u.Role, ":", "."); u.Revoked != nil {
+			a.revoked.Store(name, true)
+		} else {
+			a.revoked.Delete(name)
 		}
 	}
 	a.directory.Apply(c)

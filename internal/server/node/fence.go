@@ -11,6 +11,7 @@ import (
 
 	"muster/internal/ctxtime"
 	"muster/internal/server/users"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -42,8 +43,12 @@ func (n *Node) confirm(asked time.Time) {
 }
 
 // Admit returns an error if the node's functions must not accept a change; see [runtime.Options].
-func (n *Node) Admit() error {
+func (n *Node) Admit(in *spec.Inbound) error {
 	if !n.isStale() {
+		// A request may have waited in a stale node until that had caught up.
+		if _, isRevoked := n.auth.revoked.Load(spec.SenderOf(in.Header)); isRevoked {
+			return wire.Errorf(wire.Unavailable, "this user is revoked; this attempt changed nothing").With("outcome", wire.NotApplied)
+		}
 		return nil
 	}
 	return wire.Errorf(wire.Unavailable, "node %s has no contact with a majority of the nodes, so it cannot tell which users are revoked; this attempt changed nothing", n.self().name()).
