@@ -68,7 +68,7 @@ func (c *serverCluster) checkFits(limit int64) {
 				reserved, limited = reserved+s.Config.MaxBytes, limited+1
 			}
 		}
-		if info.Limits.MaxStore != limit*int64(len(c.nodes)) || limited != 5 || reserved > limit/2 {
+		if info.Limits.MaxStore != limit*int64(len(c.nodes)) || limited != 13 || reserved > limit*3/5 {
 			err = fmt.Errorf("the account's limit is %d, and %d streams reserve %d", info.Limits.MaxStore, limited, reserved)
 		}
 		return true, err

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -77,21 +76,15 @@ func TestServer_RefusesWithoutChanges(t *testing.T) {
 	}
 }
 
-// A user that has filled the store can still be revoked, and the data backed up.
+// When records have filled the store, a user can still be revoked, and the data backed up.
 func TestServer_FullStore(t *testing.T) {
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	c.start(0, "--max-file-store", "4MB").waitReady()
-	publisher := c.connect(c.login("trigger"))
-	js, err := jetstream.New(c.connect(c.admin(0)))
-	if err == nil { // otherwise the triggers are dead-lettered while the test counts on their space
-		_, err = js.PauseConsumer(t.Context(), wire.StreamTriggers, wire.DurableTriggers(wire.Declare), time.Now().Add(time.Hour))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	c.login("operator")
+	admin := c.connect(c.admin(0))
 	for size := 512 << 10; size > 0; {
-		reply, err := publisher.Request("muster.trigger.declare.set.h1.a", make([]byte, size), startLimit)
+		reply, err := admin.Request(wire.KeySubject(wire.BucketNetworks, "r1.1"), make([]byte, size), startLimit)
 		if err != nil {
 			t.Fatal(err)
 		} else if strings.Contains(string(reply.Data), `"error"`) {
@@ -99,7 +92,7 @@ func TestServer_FullStore(t *testing.T) {
 		}
 	}
 	c.refused(5, "no storage left", "declare", "create", "h1", "a", "--state", "up", "-o", "table", "--context", c.admin(0))
-	c.asAdmin("user", "revoke", "trigger")
+	c.asAdmin("user", "revoke", "operator")
 	c.asAdmin("backup", c.path("backup"))
 }
 

@@ -13,15 +13,46 @@ import (
 // maxShare bounds the limit of a new stream, in bytes.
 const maxShare = 2 << 30
 
+// capped holds the percentage of the storage for each built-in stream, besides the events, that a user
+// can grow without permission to change declarations, racks or rollouts. Without a limit, such a user
+// could take the storage that those records need.
+var capped = map[string]int64{
+	wire.StreamDead:                         4, // above the triggers' share, because a restore moves them here
+	wire.StreamTriggers:                     3,
+	wire.BucketStream(wire.BucketServices):  5,
+	wire.BucketStream(wire.BucketReported):  2,
+	wire.BucketStream(wire.BucketBackends):  1,
+	wire.BucketStream(wire.BucketResolved):  1,
+	wire.BucketStream(wire.BucketSleds):     1,
+	wire.BucketStream(wire.BucketFunctions): 1,
+}
+
+// IsCapped reports whether a stream gets a size limit if, and only if, the storage's size is known.
+// The events and the streams of custom functions always get one.
+func IsCapped(stream string) bool { return capped[stream] > 0 }
+
 // Share returns the size limit of a new stream that needs one. It and storage are in bytes.
 func Share(stream string, storage int64) int64 {
-	divisor := int64(20) // the bucket of a custom function
-	if stream == wire.StreamEvents {
-		divisor = 4
-	} else if custom.IsEventStream(stream) {
-		divisor = 100
+	percent := int64(5) // the bucket of a custom function
+	switch {
+	case IsCapped(stream):
+		percent = capped[stream]
+	case stream == wire.StreamEvents:
+		percent = 25
+	case custom.IsEventStream(stream):
+		percent = 1
 	}
-	return min(max(storage/divisor, 1), maxShare)
+	return min(max(min(storage, 100*maxShare)*percent/100, 1), maxShare)
+}
+
+// reservable returns how much of the storage all limits together should take. The rest is for records.
+func reservable(storage int64) int64 { return storage - storage/5 }
+
+// Available returns the storage of which a new stream gets its [Share], given the bytes that others
+// have reserved. It shrinks as they approach four fifths of the storage, so that many custom functions
+// get smaller limits instead of the space of records. It stays large enough for a usable limit.
+func Available(storage, reserved int64) int64 {
+	return min(storage, max(3*(reservable(storage)-reserved), storage/20))
 }
 
 // Stream is one copy of a stream.
@@ -51,12 +82,39 @@ func (all Streams) Reserved() (sum int64) {
 }
 
 // Overbook reports whether the limits were made for a larger storage: they leave nothing to reserve,
-// or would let events take most of the space that records need. An events limit above maxShare is an
-// operator's choice.
+// or would let the built-in streams take most of the space that records need. A limit above maxShare is
+// an operator's choice.
 func (all Streams) Overbook(storage int64) bool {
-	return all.Reserved() >= storage || slices.ContainsFunc(all, func(s Stream) bool {
-		return s.Name == wire.StreamEvents && s.Limit > storage/2 && s.Limit <= maxShare
-	})
+	var events, others int64
+	for _, s := range all {
+		switch {
+		case s.Limit <= 0 || s.Limit > maxShare:
+		case s.Name == wire.StreamEvents:
+			events = s.Limit
+		case IsCapped(s.Name):
+			others += s.Limit
+		}
+	}
+	return all.Reserved() >= storage || events > storage/2 || events+others > reservable(storage)
+}
+
+// Cap returns the streams with a limit for each capped one that has none, because an earlier release
+// created it. A limit exceeds its stream's contents, so no message is lost. A stream stays without
+// one if the storage cannot reserve it.
+func (all Streams) Cap(storage int64) Streams {
+	result := slices.Clone(all)
+	for i, s := range all {
+		if limit := s.limitWithin(storage); IsCapped(s.Name) && s.Limit <= 0 && result.Reserved()+limit < storage {
+			result[i].Limit = limit
+		}
+	}
+	return result
+}
+
+// limitWithin returns the stream's share of the storage, or more if its messages need space to grow.
+func (s Stream) limitWithin(storage int64) int64 {
+	share := Share(s.Name, storage)
+	return max(share, s.Bytes+share/2)
 }
 
 // Fit returns the streams with limits that suit the storage. If they overbook it, each limit is
@@ -69,8 +127,8 @@ func (all Streams) Fit(storage int64) Streams {
 	}
 	for part := storage; ; part = part * 9 / 10 {
 		for i, s := range all {
-			if share := Share(s.Name, part); s.Limit > 0 {
-				fitted[i].Limit = min(s.Limit, max(share, s.Bytes+share/2))
+			if s.Limit > 0 {
+				fitted[i].Limit = min(s.Limit, s.limitWithin(part))
 			}
 		}
 		if fitted.Reserved() < storage || part == 0 {

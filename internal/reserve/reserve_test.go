@@ -52,3 +52,48 @@ func TestFit_KeepsAllDataWithinTheStorage(t *testing.T) {
 		}
 	})
 }
+
+func TestCap(t *testing.T) {
+	for name, c := range map[string]struct {
+		stream Stream
+		want   int64
+	}{
+		"an empty stream":         {Stream{wire.StreamDead, 0, -1}, 40 * mb},
+		"more than its share":     {Stream{wire.StreamDead, 100 * mb, -1}, 120 * mb},
+		"more than is unreserved": {Stream{wire.StreamDead, 800 * mb, -1}, -1},
+		"an operator's limit":     {Stream{wire.StreamDead, 0, mb}, mb},
+		"declarations":            {Stream{wire.BucketStream(wire.BucketWanted), 0, -1}, -1},
+	} {
+		if got := (Streams{c.stream, {wire.StreamEvents, 0, 250 * mb}}).Cap(1000 * mb)[0].Limit; got != c.want {
+			t.Errorf("%s: limit %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func builtIn(storage int64) Streams {
+	all := Streams{{wire.StreamEvents, 0, Share(wire.StreamEvents, storage)}}
+	for name := range capped {
+		all = append(all, Stream{name, 0, Share(name, storage)})
+	}
+	return all
+}
+
+func TestFit_LeavesAFifthOfALoweredStorage(t *testing.T) {
+	for storage := int64(gb); storage <= 10*gb; storage += gb / 4 {
+		if reserved := builtIn(10 * gb).Fit(storage).Reserved(); reserved > reservable(storage) {
+			t.Errorf("%d of %d bytes are reserved", reserved, storage)
+		}
+	}
+}
+
+func TestAvailable_FunctionsLeaveAFifth(t *testing.T) {
+	reserved := builtIn(10 * gb).Reserved()
+	for range 20 {
+		for _, name := range []string{wire.BucketStream(custom.Bucket("f")), custom.EventStream("f")} {
+			reserved += Share(name, Available(10*gb, reserved))
+		}
+	}
+	if reserved > 8*gb {
+		t.Errorf("20 functions bring the reservations to %d bytes", reserved)
+	}
+}

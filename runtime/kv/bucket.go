@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/reserve"
 	"muster/runtime/internal/events"
 	"muster/runtime/link"
 	"muster/runtime/server"
@@ -131,12 +132,16 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 		}
 		if !old.Created.IsZero() {
 			k.account.link.AwaitRemoval() // the server may still be deleting the old stream's files
-			ctx, cancel = context.WithTimeout(parent, k.account.link.Timeout())
-			defer cancel()
-			start = time.Now()
 		}
+		timeout := k.account.link.Timeout()
+		if reserve.IsCapped(k.stream) {
+			timeout *= 4 // measuring the storage takes about twenty requests
+		}
+		ctx, cancel = context.WithTimeout(parent, timeout)
+		defer cancel()
+		start = time.Now()
 		var created jetstream.Stream
-		if created, err = k.account.link.MakeStream(ctx, want); err == nil {
+		if created, err = k.account.createStream(ctx, want); err == nil {
 			info = created.CachedInfo()
 		} else if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it concurrently
 			info, err = k.info(ctx)

@@ -16,8 +16,8 @@ import (
 	"muster/wire"
 )
 
-// This file determines how much storage JetStream has, in order to report quotas and to size the
-// events stream.
+// This file determines how much storage JetStream has, in order to report quotas and to size
+// new streams.
 //
 // NATS reports max_file_store only to the system account. But a standalone server checks whether it
 // can reserve a new stream's max_bytes before it validates the rest of the config, so creating an
@@ -75,7 +75,7 @@ func (a *Account) measureMaxFileStore(ctx context.Context, reserved int64) (int6
 	// A stream created between reading reserved and the dry runs makes the sum of reserved and
 	// reservable bytes too small, so a measurement is reused only while reserved stays the same.
 	if time.Since(c.measuredAt) >= capacityTTL || reserved != c.reserved {
-		reservable, err := a.reservable(ctx, c.reservable)
+		reservable, err := a.reservable(ctx, wire.StreamEvents, c.reservable)
 		if err != nil {
 			return 0, err
 		}
@@ -89,8 +89,8 @@ func (a *Account) measureMaxFileStore(ctx context.Context, reserved int64) (int6
 
 // reservable finds by binary search how many bytes a new stream could reserve, to within 0.1 %. It
 // returns 0 if the server does not reveal that. If the previous result still holds, two requests
-// suffice.
-func (a *Account) reservable(ctx context.Context, previous int64) (int64, error) {
+// suffice. The NATS user must have permission to create the named stream.
+func (a *Account) reservable(ctx context.Context, stream string, previous int64) (int64, error) {
 	var failure error
 	fits := func(bytes int64) bool {
 		if failure != nil {
@@ -99,7 +99,7 @@ func (a *Account) reservable(ctx context.Context, previous int64) (int64, error)
 		ctx, cancel := context.WithTimeout(ctx, a.link.Timeout())
 		defer cancel()
 		_, err := a.link.MakeStream(ctx, jetstream.StreamConfig{
-			Name: wire.StreamEvents, Description: "dry run to measure storage", MaxBytes: bytes,
+			Name: stream, Description: "dry run to measure storage", MaxBytes: bytes,
 			MaxAge: time.Nanosecond, Duplicates: time.Hour, // both invalid
 		})
 		if api := server.APIError(err); api != nil {
@@ -126,18 +126,20 @@ func (a *Account) reservable(ctx context.Context, previous int64) (int64, error)
 	return low, failure
 }
 
-// createStream creates a stream. If its config has a byte limit, createStream replaces that with
-// its share of the available storage, provided that the storage's size is known.
+// createStream creates a stream. If the storage's size is known, a stream that needs a byte limit gets
+// its share of the storage, instead of the limit in its config.
 func (a *Account) createStream(ctx context.Context, config jetstream.StreamConfig) (jetstream.Stream, error) {
+	if config.MaxBytes > 0 || reserve.IsCapped(config.Name) {
+		storage, reserved, err := a.storagePerReplica(ctx, config)
+		if err != nil {
+			return nil, err
+		}
+		if storage > 0 {
+			config.MaxBytes = reserve.Share(config.Name, reserve.Available(storage, reserved))
+		}
+	}
 	if config.MaxBytes <= 0 {
 		return a.link.MakeStream(ctx, config)
-	}
-	available, err := a.storagePerReplica(ctx, config.Replicas)
-	if err != nil {
-		return nil, err
-	}
-	if available > 0 {
-		config.MaxBytes = reserve.Share(config.Name, available)
 	}
 	for {
 		stream, err := a.link.MakeStream(ctx, config)
@@ -151,21 +153,23 @@ func (a *Account) createStream(ctx context.Context, config jetstream.StreamConfi
 }
 
 // storagePerReplica returns the smallest known storage limit for one replica of a new stream, or 0
-// if none is known.
-func (a *Account) storagePerReplica(ctx context.Context, replicas int) (int64, error) {
-	available, err := a.reservable(ctx, 0) // includes the account's limit
-	if err != nil {
-		return 0, err
-	}
-	if available == 0 && a.permissions(ctx).Covers(wire.APIInfo) {
+// if none is known, and how much of it the account's streams have reserved.
+func (a *Account) storagePerReplica(ctx context.Context, config jetstream.StreamConfig) (storage, reserved int64, err error) {
+	var accountLimit int64
+	if a.permissions(ctx).Covers(wire.APIInfo) {
 		if info, err := a.accountInfo(ctx); err == nil {
-			available = health.AccountQuota(info, replicas).Limit / int64(replicas)
+			accountLimit, reserved = health.AccountQuota(info, config.Replicas).Limit/int64(config.Replicas), reservedBytes(nil, info)
 		}
 	}
-	if configured := a.capacity.configured; configured > 0 && (available == 0 || configured < available) {
-		available = configured
+	if storage = a.capacity.configured; storage == 0 {
+		if storage, err = a.reservable(ctx, config.Name, 0); storage > 0 {
+			storage += reserved
+		}
 	}
-	return available, nil
+	if storage == 0 || accountLimit > 0 && accountLimit < storage {
+		storage = accountLimit
+	}
+	return storage, reserved, err
 }
 
 // reservationRejected reports whether creating a stream failed because of its max_bytes.

@@ -186,7 +186,7 @@ func (s *Stream) ensureSources(ctx context.Context, create bool) (missing string
 		case err == nil:
 		case create: // also after a timeout: creating an existing stream changes nothing
 			createCtx, cancel := timeout()
-			if _, err := s.account.link.MakeStream(createCtx, bucketConfig(bucket, s.account.replicas)); err != nil {
+			if _, err := s.account.createStream(createCtx, bucketConfig(bucket, s.account.replicas)); err != nil {
 				s.account.link.Log.Debug("cannot create source bucket of the events stream", "bucket", bucket.Name, "cause", err)
 			}
 			cancel()

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"muster/internal/health"
+	"muster/internal/reserve"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -42,6 +43,8 @@ func (s *survey) storage() (sum spec.Summary, err error) {
 		case q.NearlyFull():
 			f.State, f.Grade = "nearly full", spec.Faulty
 			f.Detail = usage + " used, and writes fail at the limit; " + remedy(q)
+		case reserve.IsCapped(q.Scope):
+			continue // there are too many to list while they have room
 		case q.Limit > 0:
 			f.State = q.Scope + " limit (" + usage + " used)"
 		case slices.ContainsFunc(quotas, isAccountQuota):
@@ -52,14 +55,27 @@ func (s *survey) storage() (sum spec.Summary, err error) {
 		}
 		sum.Add(f)
 	}
-	// Point out if the events stream, which retains a copy of every change, has no size limit.
-	if slices.ContainsFunc(s.streams(), func(st health.Stream) bool { return st.Name == wire.StreamEvents && st.Error == "" && st.MaxBytes == 0 }) {
+	if names := s.unlimitedStreams(); len(names) > 0 {
+		name, stream := names[0], names[0]
+		if len(names) > 1 {
+			name, stream = fmt.Sprintf("%d streams", len(names)), "STREAM"
+		}
 		sum.Findings = append(sum.Findings, spec.Finding{
-			Name: wire.StreamEvents, State: "unlimited", Grade: spec.InProgress, More: "nats stream info " + wire.StreamEvents,
-			Detail: "events can use up the storage that records need; set a limit: nats stream edit " + wire.StreamEvents + " --max-bytes SIZE",
+			Name: name, State: "unlimited", Grade: spec.InProgress, More: "nats stream info " + names[0],
+			Detail: strings.Join(names, ", ") + " can use up the storage that records need; set a limit: nats stream edit " + stream + " --max-bytes SIZE",
 		})
 	}
 	return sum, nil
+}
+
+// unlimitedStreams returns the sorted names of the streams that should have a size limit, and have none.
+func (s *survey) unlimitedStreams() (names []string) {
+	for _, st := range s.streams() {
+		if (st.Name == wire.StreamEvents || reserve.IsCapped(st.Name)) && st.Error == "" && st.MaxBytes == 0 {
+			names = append(names, st.Name)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
 // quotas returns one quota per scope (the server, the account or a stream), sorted by scope. If
@@ -84,5 +100,5 @@ func remedy(q health.Quota) string {
 	case isAccountQuota(q):
 		return "raise the account's JetStream limit"
 	}
-	return "raise its max_bytes"
+	return "raise its max_bytes: nats stream edit " + q.Scope + " --max-bytes SIZE"
 }

@@ -164,12 +164,29 @@ func (n *Node) tryFit(ctx context.Context, limits map[string]int64) (done bool, 
 	if err := n.limitAccount(); err != nil {
 		return false, fmt.Errorf("apply --max-file-store: %w", err)
 	}
+	if err := n.capStreams(ctx, streams); err != nil {
+		return false, err
+	}
 	for name, limit := range defaultConsumers {
 		if err := n.editStream(ctx, name, func(c *jetstream.StreamConfig) { c.MaxConsumers = limit }); err != nil {
 			return false, err
 		}
 	}
 	return true, nil
+}
+
+// capStreams gives size limits to the streams that an earlier release created without.
+func (n *Node) capStreams(ctx context.Context, streams reserve.Streams) error {
+	for i, s := range streams.Cap(n.MaxFileStore) {
+		if s.Limit == streams[i].Limit {
+			continue
+		}
+		if err := n.editStream(ctx, s.Name, func(c *jetstream.StreamConfig) { c.MaxBytes = max(c.MaxBytes, s.Limit) }); err != nil {
+			return err
+		}
+		n.Log.Info("limited a stream's size to keep space for records", "stream", s.Name, "max_bytes", s.Limit)
+	}
+	return nil
 }
 
 func (n *Node) editStream(ctx context.Context, name string, edit func(*jetstream.StreamConfig)) error {
@@ -181,8 +198,13 @@ func (n *Node) editStream(ctx context.Context, name string, edit func(*jetstream
 	defer cancel()
 	stream, err := js.Stream(ctx, name)
 	if err == nil {
-		config := stream.CachedInfo().Config
+		info := stream.CachedInfo()
+		config := info.Config
 		edit(&config)
+		// JetStream would discard the oldest messages. The next attempt sees the new size.
+		if config.MaxBytes != info.Config.MaxBytes && config.MaxBytes < int64(info.State.Bytes) { //nolint:gosec // no stream has 2^63 bytes
+			return fmt.Errorf("stream %s has grown beyond its new limit of %d bytes", name, config.MaxBytes)
+		}
 		_, err = js.UpdateStream(ctx, config)
 	}
 	if err != nil {
