@@ -14,6 +14,7 @@ import (
 	"muster/cmd/muster/connection"
 	"muster/internal/resend"
 	"muster/internal/server/builtin"
+	"muster/internal/server/users"
 	"muster/runtime/ask"
 	"muster/wire"
 )
@@ -66,7 +67,7 @@ func (p *partialCommand) fetchNames(ctx context.Context, subject, kind, prefix, 
 		TLSCA: p.expandedFlag("tlsca"), Inbox: p.expandedFlag("inbox-prefix"),
 	}
 	ctx, cancelOnDenial := connection.Refusable(ctx) // ctx ends early if NATS denies the request
-	nc, err := connFlags.DialToAsk(nats.Name("muster completion"), cancelOnDenial)
+	nc, err := connFlags.DialToAsk(nats.Name(users.CompletionConnection), cancelOnDenial)
 	if err != nil {
 		return nil
 	}

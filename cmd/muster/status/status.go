@@ -17,6 +17,7 @@ import (
 	"muster/cmd/muster/screen"
 	"muster/internal/ctxtime"
 	"muster/internal/server/builtin"
+	"muster/internal/server/users"
 )
 
 // exitUnhealthy is the exit code when something needs attention or its state is unknown.
@@ -37,7 +38,7 @@ func (Command) Help() string {
 // Run polls once and prints the summary, or polls until ctx ends if --watch is set.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	// With --watch, Open keeps retrying if NATS is unreachable.
-	poller, err := glance.Open(c.DialToAsk, "muster status", builtin.Values(), c.Watch)
+	poller, err := glance.Open(c.DialToAsk, users.StatusConnection, builtin.Values(), c.Watch)
 	if err != nil {
 		return connection.DialFailed(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/internal/ship"
 	"muster/internal/resend"
+	"muster/internal/server/users"
 	"muster/runtime/ask"
 )
 
@@ -27,7 +28,7 @@ func (c app) Run(ctx context.Context, std cli.Streams) error {
 	}
 	// A reader may not request the output of a failed run, and is shown the rest.
 	ignoreDenials := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
-	nc, err := c.DialToAsk(nats.Name("muster watch"), nats.Timeout(2*time.Second), nats.MaxReconnects(-1), ignoreDenials)
+	nc, err := c.DialToAsk(nats.Name(users.WatchConnection), nats.Timeout(2*time.Second), nats.MaxReconnects(-1), ignoreDenials)
 	if err != nil {
 		return connection.DialFailed(err)
 	}

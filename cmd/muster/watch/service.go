@@ -13,6 +13,7 @@ import (
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/screen"
 	"muster/functions/resolve"
+	"muster/internal/server/users"
 	"muster/wire"
 )
 
@@ -36,7 +37,7 @@ func (c service) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer stop()
 	ctx, cancelOnDenial := connection.Refusable(ctx) // a NATS permission violation cancels ctx
-	nc, err := c.Dial(nats.Name("muster watch"), nats.RetryOnFailedConnect(true), nats.MaxReconnects(-1), cancelOnDenial)
+	nc, err := c.Dial(nats.Name(users.WatchConnection), nats.RetryOnFailedConnect(true), nats.MaxReconnects(-1), cancelOnDenial)
 	if err != nil {
 		return connection.DialFailed(err)
 	}

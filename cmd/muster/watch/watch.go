@@ -16,6 +16,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/internal/resend"
+	"muster/internal/server/users"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -50,7 +51,7 @@ func validateName(kind, name string) error {
 // observation of the key at the start, after each change, and when the key becomes unreadable. stop
 // ends the watch, waits for onUpdate to return and closes the connection.
 func watchKey(ctx context.Context, c connection.Flags, bucket, key string, onUpdate func(runtime.Observation)) (bus *runtime.Bus, stop func(), err error) {
-	bus, err = runtime.Connect(runtime.Options{Name: "muster watch", Dial: c.Dial, Log: slog.New(slog.DiscardHandler)})
+	bus, err = runtime.Connect(runtime.Options{Name: users.WatchConnection, Dial: c.Dial, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return nil, nil, connection.DialFailed(err)
 	}

@@ -64,10 +64,7 @@ type login struct {
 
 var everything = runtime.Permissions{Publish: []string{">"}, Subscribe: []string{">"}}
 
-// requestConnections names the connections of the commands that need no more than the other roles can
-// reach. An admin's are placed in the callers' account, because NATS names the sender only of a request
-// that crosses between accounts.
-var requestConnections = []string{"muster call", "muster watch", "muster status", "muster completion"}
+var requestConnections = []string{users.CallConnection, users.WatchConnection, users.StatusConnection, users.CompletionConnection}
 
 func loginOf(r role.Role) login {
 	return login{name: r.User(), account: r.Account(), permissions: r.Permissions()}
@@ -126,7 +123,7 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 	// the key or "".
 	c.GetOpts().Nkey = c.GetOpts().Nkey[:0]
 	c.RegisterUser(&server.User{Username: l.name, Account: account, Permissions: permissions, ConnectionDeadline: l.deadline})
-	return true
+	return a.srv.GetClient(c.GetID()) != nil // otherwise these permissions may have replaced those of disconnect
 }
 
 // authenticate returns the connection's login, or the reason for rejecting it.
@@ -193,10 +190,10 @@ func (a *authenticator) apply(c users.Change) {
 		if before, isKnown := a.directory.User(u.Key); u.Revoked != nil || isKnown && before.Access.Flags() != u.Access.Flags() {
 			outdated[u.Key] = true
 		}
-		if name := strings.ReplaceAll(u.Role, ":", "."); u.Revoked != nil {
-			a.revoked.Store(name, true)
+		if r, _ := role.Parse(u.Role); u.Revoked != nil { // a user of an unknown role cannot connect
+			a.revoked.Store(r.User(), true)
 		} else {
-			a.revoked.Delete(name)
+			a.revoked.Delete(r.User())
 		}
 	}
 	a.directory.Apply(c)
@@ -209,7 +206,16 @@ func (a *authenticator) apply(c users.Change) {
 	}
 	a.mu.Unlock()
 	for _, id := range ids {
-		_ = a.srv.DisconnectClientByID(id) // fails if the connection has already closed
+		disconnect(a.srv, id)
+	}
+}
+
+// disconnect closes a connection, and stops its messages at once. NATS alone would still pass on those
+// that it has received, at some later time.
+func disconnect(srv *server.Server, id uint64) {
+	if c := srv.GetClient(id); c != nil {
+		_ = srv.DisconnectClientByID(id) // fails if the connection has just closed
+		c.RegisterUser(&server.User{Permissions: &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{">"}}}})
 	}
 }
 

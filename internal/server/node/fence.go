@@ -45,7 +45,7 @@ func (n *Node) confirm(asked time.Time) {
 // Admit returns an error if the node's functions must not accept a change; see [runtime.Options].
 func (n *Node) Admit(in *spec.Inbound) error {
 	if !n.isStale() {
-		// A request may have waited in a stale node until that had caught up.
+		// A request may have waited in a function's queue until this node had caught up.
 		if _, isRevoked := n.auth.revoked.Load(spec.SenderOf(in.Header)); isRevoked {
 			return wire.Errorf(wire.Unavailable, "this user is revoked; this attempt changed nothing").With("outcome", wire.NotApplied)
 		}
@@ -66,7 +66,7 @@ func (n *Node) fenceIfStale(tls.ConnectionState) error {
 	ids := slices.Collect(maps.Keys(a.connections))
 	a.mu.Unlock()
 	for _, id := range ids {
-		_ = n.srv.DisconnectClientByID(id) // fails if the connection has already closed
+		disconnect(n.srv, id)
 	}
 	return nil
 }

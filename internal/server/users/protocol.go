@@ -24,6 +24,13 @@ const (
 	// EnrolConnection admits any key for a few seconds, with permission only to enrol itself. NATS
 	// cannot say why it rejects a connection, whereas a reply can.
 	EnrolConnection = "muster enrol"
+
+	// These names are for commands that need no more than the other roles can reach. They put an admin into
+	// the callers' account, because NATS names the sender only of a request that crosses between accounts.
+	CallConnection       = "muster call"
+	WatchConnection      = "muster watch"
+	StatusConnection     = "muster status"
+	CompletionConnection = "muster completion"
 )
 
 // Operations. All are idempotent.

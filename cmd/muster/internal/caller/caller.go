@@ -20,6 +20,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/internal/cmdio"
+	"muster/internal/server/users"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -67,7 +68,7 @@ func (c *Client) Fork() *Client {
 	c.Connect = sync.OnceValue(func() (err error) {
 		// Disable the reconnect buffer, so that a request that has timed out is not sent after a
 		// reconnect.
-		if c.nc, err = c.flags.DialToAsk(nats.Name("muster call"), nats.Timeout(2*time.Second), nats.ReconnectBufSize(-1), cancelOnDenial); err != nil {
+		if c.nc, err = c.flags.DialToAsk(nats.Name(users.CallConnection), nats.Timeout(2*time.Second), nats.ReconnectBufSize(-1), cancelOnDenial); err != nil {
 			return connection.DialFailed(err)
 		}
 		return nil

@@ -22,6 +22,7 @@ import (
 	"muster/cmd/muster/screen"
 	"muster/internal/custom"
 	"muster/internal/resend"
+	"muster/internal/server/users"
 	"muster/runtime/ask"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -34,7 +35,7 @@ const requestTimeout = 4 * time.Second
 func Command(ctx context.Context, name string, args []string) (spec.Function, error) {
 	unknown := "unexpected argument " + name + ": it is not a command"
 	ctx, cancelOnDenial := connection.Refusable(ctx)
-	nc, err := connectionFlags(args).DialToAsk(nats.Name("muster call"), nats.Timeout(2*time.Second), cancelOnDenial)
+	nc, err := connectionFlags(args).DialToAsk(nats.Name(users.CallConnection), nats.Timeout(2*time.Second), cancelOnDenial)
 	if err != nil {
 		failure, _ := errors.AsType[*cli.Ended](connection.DialFailed(err))
 		err = fmt.Errorf("%s. If it is a function of your own: %w", unknown, errors.Unwrap(failure))
