@@ -150,13 +150,16 @@ func (n *Node) tryFit(ctx context.Context, limits map[string]int64) (done bool, 
 		if s.Limit != streams[i].Limit {
 			limits[s.Name] = s.Limit
 		}
-		if s.Limit = limits[s.Name]; s.Limit == 0 || s.Limit >= streams[i].Limit || s.Limit < s.Bytes {
+	}
+	for _, s := range streams { // an edit can fail, so limits is complete before the first
+		limit := limits[s.Name]
+		if limit == 0 || limit >= s.Limit || limit < s.Bytes {
 			continue
 		}
-		if err := n.editStream(ctx, s.Name, func(c *jetstream.StreamConfig) { c.MaxBytes = min(c.MaxBytes, s.Limit) }); err != nil {
+		if err := n.editStream(ctx, s.Name, func(c *jetstream.StreamConfig) { c.MaxBytes = min(c.MaxBytes, limit) }); err != nil {
 			return false, err
 		}
-		n.Log.Info("lowered a stream's size limit to fit --max-file-store", "stream", s.Name, "old", streams[i].Limit, "new", s.Limit)
+		n.Log.Info("lowered a stream's size limit to fit --max-file-store", "stream", s.Name, "old", s.Limit, "new", limit)
 	}
 	if streams, _, err = n.localStreams(); err != nil || streams.Reserved() > n.MaxFileStore {
 		return false, err
