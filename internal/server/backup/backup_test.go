@@ -19,6 +19,7 @@ import (
 
 	"muster/internal/server/users"
 	"muster/runtime/natstest"
+	"muster/wire"
 )
 
 func TestMain(m *testing.M) { os.Exit(natstest.Main(m)) }
@@ -79,6 +80,22 @@ func TestRoundTrip(t *testing.T) {
 		}
 		if diff := cmp.Diff(messagesOf(t, nc), messagesOf(t, second)); diff != "" || stream.CachedInfo().State.LastSeq != 7 {
 			t.Errorf("last sequence %d, messages (-original +restored):\n%.2000s", stream.CachedInfo().State.LastSeq, diff)
+		}
+	})
+}
+
+func TestRestore_PendingTriggersDisplaceNoDeadLetter(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		nc, js := startWithBucket(t)
+		for stream, subject := range map[string]string{wire.StreamDead: "muster.dead.f.op.k", wire.StreamTriggers: "muster.trigger.f.op.k"} {
+			must(js.CreateStream(t.Context(), jetstream.StreamConfig{Name: stream, Subjects: []string{subject}, MaxBytes: 100 << 10}))
+			must(js.Publish(t.Context(), subject, make([]byte, 60<<10)))
+		}
+		var file bytes.Buffer
+		must(Write(t.Context(), &file, nc, Cluster{}))
+		second, _ := restored(t, file.Bytes())
+		if dead := must(must(jetstream.New(second)).Stream(t.Context(), wire.StreamDead)).CachedInfo(); dead.State.Msgs != 2 || dead.Config.MaxBytes <= 0 {
+			t.Errorf("%d dead letters, and the limit is %d", dead.State.Msgs, dead.Config.MaxBytes)
 		}
 	})
 }

@@ -82,20 +82,27 @@ func (f *File) Restore(ctx context.Context, nc *nats.Conn, replicas int, storage
 			return fmt.Errorf("replicate stream %s: %w", config.Name, err)
 		}
 	}
-	for i, s := range f.Sizes().Fit(storage) {
+	sizes := f.Sizes()
+	if f.PendingTriggers() > 0 {
+		size, err := deadLetterTriggers(ctx, js)
+		if err != nil {
+			return fmt.Errorf("move the pending triggers to stream %s: %w", wire.StreamDead, err)
+		}
+		for i, s := range sizes {
+			if s.Name == wire.StreamDead && s.Limit > 0 { // a limit below the new size would discard the oldest
+				sizes[i].Bytes, sizes[i].Limit = size, max(s.Limit, size)
+			}
+		}
+	}
+	for i, s := range sizes.Fit(storage) {
 		config := restored[i]
 		if config.Replicas, config.MaxBytes = replicas, s.Limit; s.Limit <= 0 {
 			continue
 		}
 		if _, err := js.UpdateStream(ctx, config); err != nil {
 			return fmt.Errorf("limit the size of stream %s: %w", s.Name, err)
-		} else if old := f.streams[i].config.MaxBytes; old != s.Limit {
+		} else if old := f.streams[i].config.MaxBytes; old > s.Limit {
 			log.Info("lowered a stream's size limit to fit --max-file-store", "stream", s.Name, "old", old, "new", s.Limit)
-		}
-	}
-	if f.PendingTriggers() > 0 {
-		if err := deadLetterTriggers(ctx, js); err != nil {
-			return fmt.Errorf("move the pending triggers to stream %s: %w", wire.StreamDead, err)
 		}
 	}
 	return nil
