@@ -59,6 +59,40 @@ func BenchmarkServer(b *testing.B) {
 	}
 }
 
+// BenchmarkServerBuilds compares this build of `muster server` with the binary that MUSTER_BASELINE names.
+// The two take turns to go first. The metrics are the median ratios of requests per second within a round.
+func BenchmarkServerBuilds(b *testing.B) {
+	binaries := []string{"", os.Getenv("MUSTER_BASELINE")}
+	if binaries[1] == "" {
+		b.Skip("set MUSTER_BASELINE")
+	}
+	for _, size := range []int{1, 3} {
+		b.Run(fmt.Sprint("nodes=", size), func(b *testing.B) {
+			ratios := map[string][]float64{}
+			for round := 0; b.Loop(); round++ {
+				rates := [2]map[string]float64{{}, {}}
+				for _, i := range []int{round % 2, 1 - round%2} {
+					c := newServerCluster(b, size, nodePorts(b))
+					c.binary = binaries[i]
+					c.startAll()
+					nc := c.connect(c.login("operator"))
+					for _, w := range serverWorkloads {
+						rates[i][w.name] = measureRate(b, nc, w.request)
+					}
+					nc.Close()
+					c.stopAll(syscall.SIGKILL)
+				}
+				for name, rate := range rates[0] {
+					ratios[name] = append(ratios[name], rate/rates[1][name])
+				}
+			}
+			for name, all := range ratios {
+				b.ReportMetric(slices.Sorted(slices.Values(all))[len(all)/2], name+"-of-baseline")
+			}
+		})
+	}
+}
+
 // benchRequest sends a caller's nth request.
 type benchRequest func(ctx context.Context, declare client.DeclareCalls, caller, n int) error
 
