@@ -51,9 +51,7 @@ type function struct {
 
 func newFunction(deps Deps) *function {
 	f := &function{log: deps.Log, sealing: sealing{key: deps.Key, replicas: deps.Replicas}}
-	if deps.Key != nil {
-		f.sealing.problem.Store(&notChecked)
-	}
+	f.sealing.problem.Store(&notChecked)
 	if bus := deps.Bus; bus != nil {
 		f.sealing.list = bus.Replicas
 		f.bucket = bus.Bucket(spec.Secrets)
@@ -226,10 +224,11 @@ func (f *function) fetch(ctx context.Context, r *runtime.Request[struct{}]) (any
 	return wire.Raw(value), err
 }
 
-// collect deletes the old versions that have been unused for a day. It also seals any value that was
-// being stored in clear when sealing began.
+// collect deletes the old versions that have been unused for a day. It also seals the values that were
+// stored in clear since the replica started, for example by an older one.
 func (f *function) collect(ctx context.Context) error {
-	return errors.Join(f.age(ctx, func() (references.InUse, error) { return f.holders.ScanForCollection(ctx) }), f.sealAll(ctx))
+	_, err := f.sealAll(ctx)
+	return errors.Join(err, f.age(ctx, func() (references.InUse, error) { return f.holders.ScanForCollection(ctx) }))
 }
 
 // age updates the old versions of all secrets. It calls scan only if there are any.

@@ -127,10 +127,10 @@ func (f *function) beginSealing(ctx context.Context) (isSealing bool, obstacle s
 	return false, "", wire.Errorf(wire.Unavailable, "cannot record that the secrets are sealed: %v", err)
 }
 
-// sealAll seals the values that are still in clear, if sealing has begun.
-func (f *function) sealAll(ctx context.Context) error {
-	if isSealing, err := f.isSealing(ctx); !isSealing {
-		return err
+// sealAll seals the values that are still in clear, unless there is an obstacle.
+func (f *function) sealAll(ctx context.Context) (obstacle string, err error) {
+	if isSealing, obstacle, err := f.beginSealing(ctx); !isSealing {
+		return obstacle, err
 	}
 	names, err := f.names(ctx)
 	for _, name := range names {
@@ -146,33 +146,38 @@ func (f *function) sealAll(ctx context.Context) error {
 				return store.Decision{}, nil
 			})
 			if updateErr != nil && wire.AsError(updateErr).Code != wire.CorruptRecord {
-				return errors.Join(err, updateErr)
+				return "", errors.Join(err, updateErr)
 			}
 			hasMore = result.Changed
 		}
 	}
-	return err
+	return "", err
 }
 
 // settleSealing runs until the replica has checked its key and, if it has one, has sealed all values.
 func (f *function) settleSealing(ctx context.Context) {
+	const firstPause = 50 * time.Millisecond
 	logged := ""
-	for pause := 50 * time.Millisecond; ; pause = min(2*pause, sealingRetry) {
+	for pause := firstPause; ; pause = min(2*pause, sealingRetry) {
 		attempt, cancel := context.WithTimeout(ctx, time.Minute)
-		isSealing, obstacle, err := f.beginSealing(attempt)
-		if isSealing {
-			err = f.sealAll(attempt)
-		}
+		obstacle, err := f.sealAll(attempt)
 		cancel()
-		if references.IsDenied(err) || err == nil && obstacle == "" {
-			if isSealing && logged != "" {
-				f.log.Info("the secrets are sealed", "key_id", f.sealing.key.ID())
-			}
+		switch {
+		case references.IsDenied(err): // the NATS user predates the function
+			f.sealing.problem.CompareAndSwap(&notChecked, nil)
 			return
-		} else if err != nil {
+		case err != nil:
 			obstacle = wire.AsError(err).Message
+		case obstacle == "" && logged != "":
+			f.log.Info("the secrets are sealed", "key_id", f.sealing.key.ID())
+			return
+		case obstacle == "":
+			return
 		}
-		if pause == sealingRetry && obstacle != logged && ctx.Err() == nil && (err == nil || f.hasWrongKey()) {
+		// Other obstacles than a wrong key are normal while replicas start.
+		if problem := f.sealing.problem.Load(); problem == &notChecked {
+			pause = firstPause // readiness waits for the check
+		} else if (problem != nil || pause == sealingRetry) && obstacle != logged && ctx.Err() == nil {
 			f.log.Warn("cannot seal secrets", "cause", obstacle)
 			logged = obstacle
 		}
@@ -183,11 +188,6 @@ func (f *function) settleSealing(ctx context.Context) {
 }
 
 var notChecked = "not checked yet"
-
-func (f *function) hasWrongKey() bool {
-	problem := f.sealing.problem.Load()
-	return problem != nil && problem != &notChecked
-}
 
 func (f *function) checkKey() []runtime.Check {
 	if problem := f.sealing.problem.Load(); problem != nil {
