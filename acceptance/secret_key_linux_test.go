@@ -153,3 +153,41 @@ func TestServe_SealsOnlyWithTheRightKey(t *testing.T) {
 		waitSealed(k.secrets, 2)
 	})
 }
+
+// This test runs in real time, because only a process has variables of its own.
+func TestServe_ReplacesALostKey(t *testing.T) {
+	t.Parallel()
+	k, keyless := startKeyedServers(t)
+	k.stop(keyless)
+	lost, lostID := k.newKey()
+	next, nextID := k.newKey()
+	replace := func(id string, flags []string) *program {
+		p := newProgram(t, slices.Concat([]string{"serve", "--nats", k.url, "--http", "127.0.0.1:0"}, flags)...)
+		p.cmd.Env = append(p.cmd.Env, "MUSTER_LOST_KEY="+id)
+		p.start()
+		return p
+	}
+	first := serveProcess(t, k.url, lost...)
+	waitSealed(k.secrets, 1)
+
+	p := replace(lostID, next)
+	p.waitLog("a running replica still has key " + lostID)
+	k.stop(first)
+	p.waitReady()
+	list := retry(t, "list", func(ctx context.Context) (*wire.Secrets, error) {
+		return client.Secret(k.nc).List(ctx, wire.SecretQuery{})
+	})
+	if len(list.Secrets) != 1 || list.Secrets[0].Error != wire.SecretNotFound {
+		t.Errorf("the lost value is not marked: %+v", list)
+	}
+	setSecret(t, k.nc, "db", "second")
+	waitSealed(k.secrets, 2)
+	k.stop(p)
+
+	// The key is found again. Only the id that is in force allows the way back.
+	p = replace("0123456789abcdef", lost)
+	p.waitLog("the secrets are sealed with key " + nextID)
+	k.stop(p)
+	replace(nextID, lost).waitReady()
+	checkFetch(t, k.nc, k.version, "first")
+}

@@ -17,8 +17,9 @@ import (
 )
 
 // This file stores the values, and decides whether they are sealed. Sealing begins once all replicas
-// have the same key, and the key [seal.Marker] then records that for good. From then on, a replica with
-// another key, or with none, stores no value and is not ready.
+// have the same key, and the key [seal.Marker] then records that. From then on, a replica with
+// another key, or with none, stores no value and is not ready. Only a key that names the marker's as lost
+// can change the marker.
 
 // keyIDField is the field of a replica's service metadata that holds the id of its key.
 const keyIDField = "key_id"
@@ -127,6 +128,29 @@ func (f *function) beginSealing(ctx context.Context) (isSealing bool, obstacle s
 	return false, "", wire.Errorf(wire.Unavailable, "cannot record that the secrets are sealed: %v", err)
 }
 
+// replaceLostKey puts this replica's key into the marker, if that holds the key which it replaces. It
+// changes no value, so those of the lost key open again if the replacement is reversed.
+func (f *function) replaceLostKey(ctx context.Context) error {
+	key := f.sealing.key
+	if key == nil || key.Replaces == "" {
+		return nil
+	}
+	marker, err := store.Read(ctx, f.bucket, seal.Marker)
+	if err != nil || string(marker.Value) != key.Replaces {
+		return err
+	}
+	replicas, err := f.sealing.list(ctx, wire.Secret)
+	if err != nil {
+		return err
+	} else if slices.ContainsFunc(replicas, func(r map[string]string) bool { return r[keyIDField] == key.Replaces }) {
+		return wire.Errorf(wire.Unavailable, "a running replica still has key %s; copy its --secret-file, or stop it if that file is lost", key.Replaces)
+	}
+	if _, err = f.bucket.Write(ctx, []store.Entry{{Key: seal.Marker, Value: []byte(key.ID()), Follows: marker.Revision}}); err == nil {
+		f.log.Warn("replaced a lost key; set the secrets that muster secret list marks", "lost_key_id", key.Replaces, "key_id", key.ID())
+	}
+	return err
+}
+
 // sealAll seals the values that are still in clear, unless there is an obstacle.
 func (f *function) sealAll(ctx context.Context) (obstacle string, err error) {
 	if isSealing, obstacle, err := f.beginSealing(ctx); !isSealing {
@@ -160,7 +184,11 @@ func (f *function) settleSealing(ctx context.Context) {
 	logged := ""
 	for pause := firstPause; ; pause = min(2*pause, sealingRetry) {
 		attempt, cancel := context.WithTimeout(ctx, time.Minute)
+		replaceErr := f.replaceLostKey(attempt)
 		obstacle, err := f.sealAll(attempt)
+		if err != nil {
+			err = cmp.Or(replaceErr, err)
+		}
 		cancel()
 		switch {
 		case references.IsDenied(err): // the NATS user predates the function

@@ -28,6 +28,9 @@ const (
 
 // Key seals and opens values. A nil Key opens nothing, and has the id "".
 type Key struct {
+	// Replaces is the id of a lost key, which this one may succeed in [Marker]. It is "" for none.
+	Replaces string
+
 	prefix []byte // the format and the id
 	aead   cipher.AEAD
 	mac    []byte
