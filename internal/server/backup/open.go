@@ -40,9 +40,9 @@ type File struct {
 }
 
 // RestoredUsers returns the users that a restore keeps. Only the admins of the old nodes enrolled without a
-// token, and the new nodes create their own.
+// token, and the new nodes create their own. A backup without a pin is not from a node, so it gives no users.
 func (f *File) RestoredUsers() []users.User {
-	return slices.DeleteFunc(slices.Clone(f.Users), func(u users.User) bool { return u.Token == "" })
+	return slices.DeleteFunc(slices.Clone(f.Users), func(u users.User) bool { return u.Token == "" || f.Pin == "" })
 }
 
 // streamIndex holds what a restore must know about a stream before it sends the first message.

@@ -27,7 +27,7 @@ func (f *File) Unlock(secret pki.Secret, old *pki.Secret, dropUsers bool) error 
 		f.oldKey = seal.NewKey(*old)
 		isOld, err = f.belongsTo(*old)
 	}
-	switch hasSecret := f.Pin != "" || f.sealedWith != ""; {
+	switch hasSecret := f.Pin != "" || f.sealedWith != "" || f.mac != nil; {
 	case err != nil:
 		return err
 	case old != nil && !isOld:

@@ -57,7 +57,7 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, cluster Cluster) (
 	}
 	compressor, _ := gzip.NewWriterLevel(out, gzip.BestSpeed) // the level is valid
 	digest := sha256.New()
-	w := &writer{js: js, encoder: json.NewEncoder(io.MultiWriter(compressor, digest)), copied: map[string]uint64{}}
+	w := &writer{js: js, format: header.Version, encoder: json.NewEncoder(io.MultiWriter(compressor, digest)), copied: map[string]uint64{}}
 	w.emit(record{Header: &header})
 	for _, u := range cluster.Directory.Users {
 		if w.emit(record{User: &u}); u.Revoked == nil {
@@ -152,6 +152,7 @@ func listStreams(ctx context.Context, js jetstream.JetStream) (all []*jetstream.
 type writer struct {
 	Summary
 	js      jetstream.JetStream
+	format  int
 	encoder *json.Encoder
 	err     error             // the first error of encoder
 	copied  map[string]uint64 // the last sequence of each stream that has been copied
@@ -174,6 +175,9 @@ func (w *writer) copyStream(ctx context.Context, atStart *jetstream.StreamInfo) 
 	w.emit(record{Stream: &config})
 	visit := func(m *message, header nats.Header) error {
 		last = max(last, m.Seq)
+		if w.format == formatClear && m.Subject == secretsPrefix+seal.Marker {
+			return errors.New("the cluster has just begun to seal its secrets; run the backup again")
+		}
 		if source, seq := sourceOf(header); custom.IsEventStream(name) && m.Seq > atStart.State.LastSeq && seq > w.copied[source] {
 			return nil // the event's change was made after its bucket was copied
 		}
