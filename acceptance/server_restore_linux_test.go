@@ -3,11 +3,8 @@
 package acceptance
 
 import (
-	"compress/gzip"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
 	"syscall"
@@ -202,24 +199,4 @@ func TestServerRestore_Interrupted(t *testing.T) {
 	if view := second.asAdmin("declare", "view", "h1"); !strings.Contains(view, `"db"`) {
 		t.Errorf("the declaration: %s", view)
 	}
-}
-
-// editBackup replaces text in a backup.
-func editBackup(t *testing.T, backup, old, replacement string) string {
-	t.Helper()
-	r, err := gzip.NewReader(strings.NewReader(backup))
-	if err != nil {
-		t.Fatal(err)
-	}
-	text, err := io.ReadAll(r)
-	if err != nil || !strings.Contains(string(text), old) {
-		t.Fatalf("the backup lacks %s: %v", old, err)
-	}
-	var edited strings.Builder
-	w := gzip.NewWriter(&edited)
-	_, err = io.WriteString(w, strings.ReplaceAll(string(text), old, replacement))
-	if err := errors.Join(err, w.Close()); err != nil {
-		t.Fatal(err)
-	}
-	return edited.String()
 }
