@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -31,6 +32,9 @@ type storedNode struct {
 	replies                   map[string][]byte // what the release answered, by op
 }
 
+// storedValue is the value of a secret that the release has stored in clear.
+const storedValue = "marked-value-0123"
+
 func startStoredNode(t *testing.T) *storedNode {
 	t.Helper()
 	n := &storedNode{mixedFleet: startMixedFleet(t, 1, "h1"), replies: map[string][]byte{}}
@@ -46,6 +50,7 @@ func startStoredNode(t *testing.T) *storedNode {
 	n.ship(old, "v1", "first")
 	n.ship(old, "v2", "first")
 	setSecret(t, n.nc, "db", "second")
+	setSecret(t, n.nc, "unused", storedValue)
 	uploadFile(t, n.nc, []byte("unused"))
 	for op, body := range map[string]string{
 		"declare.apply.d1":        `{"agents":{"a":{"state":"offline","config":{"n":2.50}},"b":{"state":"destroyed"}}}`,
@@ -124,6 +129,7 @@ func TestReleased_NodeStoreAndTokens(t *testing.T) {
 	c, oldAdmin := n.current, n.old.writeFile("admin.json", strings.Join(readLines(t, n.old.admin(0)), "\n"))
 	n.old.stop(0, syscall.SIGKILL)
 	c.start(0).waitReady()
+	waitSealed(secretsBucket(t, c.connect(c.admin(0))), 3)
 	n.checkStored()
 	n.checkHealthy("web")
 	c.must("user", "list", "--context", oldAdmin)
@@ -149,10 +155,15 @@ func TestReleased_Backup(t *testing.T) {
 	t.Parallel()
 	n := startStoredNode(t)
 	c := n.current
+	n.old.login("admin:ada")
 	n.old.asAdmin("backup", c.path("by-old"))
 	c.asAdmin("backup", c.path("by-current"))
 	for _, file := range []string{"by-current", "by-old"} {
 		n.restore(c.path(file))
+		if notice := c.nodes[0].out.String(); !regexp.MustCompile(`WARNING: The backup is not authenticated.* are: admin:ada \(key "\w+"\)\n`).MatchString(notice) {
+			t.Errorf("the restore of %s does not list its one admin:\n%s", file, notice)
+		}
+		checkNowhere(t, storedValue, filesUnder(t, c.store(0)))
 		n.checkStored("state", "message", "changes", "revision", "config_hash")
 		waitApp(t, n.nc, "web", func(s *wire.AppStatus) bool { return s.State == wire.AppPaused })
 	}
@@ -234,6 +245,7 @@ func TestReleased_FunctionTimers(t *testing.T) {
 }
 
 // Declarations, a custom function with timers, and an app keep changing while each node is upgraded.
+// Secrets stay in clear, for the older nodes to read, until the last of those is replaced.
 func TestReleased_ClusterUpgrade(t *testing.T) {
 	t.Parallel()
 	f := startMixedFleet(t, 3, "h1", "h2")
@@ -241,10 +253,22 @@ func TestReleased_ClusterUpgrade(t *testing.T) {
 	startFunction(t, releasedBank(t), "--context", f.old.login("function:bank"))
 	nc := f.old.connect(f.operator, nats.MaxReconnects(-1))
 	changes, transfers := startChangeLoad(t, nc, 100*time.Millisecond), banktest.StartLoad(t.Context(), nc, 2*time.Second)
+	version := setSecret(t, nc, "db", "first")
+	adminAt := func(i int) *nats.Conn { return f.old.connect(f.old.admin(i), f.old.onlyNode(i)) } // NATS prefers that node's replica
 	for i := range f.old.nodes {
 		changes.waitMore(t, 20)
+		checkFetch(t, adminAt(i), version, "first")
 		f.old.stop(i, syscall.SIGTERM)
 		changes.waitMore(t, 20)
+		if i == 2 {
+			admin := adminAt(0)
+			set := retry(t, "set a secret", func(ctx context.Context) (*wire.SecretChanged, error) {
+				return client.Secret(admin).Set(ctx, "late", wire.Raw("value"))
+			})
+			if inClear, sealed := countValues(secretsBucket(t, admin)); inClear != 2 || sealed != 0 || !strings.Contains(set.Warning, "not sealed yet") {
+				t.Errorf("while the last older node is down, %d values are in clear and %d are sealed, with the warning %q", inClear, sealed, set.Warning)
+			}
+		}
 		f.current.start(i)
 		f.current.waitReplicated(f.operator)
 		natstest.Eventually(t, clusterLimit, "status names the release while a node runs it", func() bool {
@@ -256,6 +280,10 @@ func TestReleased_ClusterUpgrade(t *testing.T) {
 	}
 	changes.stop()
 	transfers.Stop()
+	waitSealed(secretsBucket(t, adminAt(0)), 2)
+	for i := range f.old.nodes {
+		checkFetch(t, adminAt(i), version, "first")
+	}
 	f.change(f.current, "rollback", "v2", "first")
 	checkStored(t, f.current.connect(f.current.admin(0)), changes.acked())
 	retry(t, "the balances are exact", func(context.Context) (bool, error) { return true, transfers.Check() })
