@@ -154,7 +154,6 @@ func TestServe_SealsOnlyWithTheRightKey(t *testing.T) {
 	})
 }
 
-// This test runs in real time, because only a process has variables of its own.
 func TestServe_ReplacesALostKey(t *testing.T) {
 	t.Parallel()
 	k, keyless := startKeyedServers(t)
@@ -162,10 +161,7 @@ func TestServe_ReplacesALostKey(t *testing.T) {
 	lost, lostID := k.newKey()
 	next, nextID := k.newKey()
 	replace := func(id string, flags []string) *program {
-		p := newProgram(t, slices.Concat([]string{"serve", "--nats", k.url, "--http", "127.0.0.1:0"}, flags)...)
-		p.cmd.Env = append(p.cmd.Env, "MUSTER_LOST_KEY="+id)
-		p.start()
-		return p
+		return launch(t, slices.Concat([]string{"serve", "--nats", k.url, "--http", "127.0.0.1:0", "--lost-key", id}, flags)...)
 	}
 	first := serveProcess(t, k.url, lost...)
 	waitSealed(k.secrets, 1)

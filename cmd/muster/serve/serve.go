@@ -48,9 +48,6 @@ func ShareCores() {
 // HTTPDefault is the default address of the health and metrics endpoints.
 const HTTPDefault = "127.0.0.1:9464"
 
-// lostKeyVariable holds the id of the lost key that --secret-file replaces.
-const lostKeyVariable = "MUSTER_LOST_KEY"
-
 // process holds the running components of a process that serves functions.
 type process struct {
 	bus        *runtime.Bus       // the NATS connection, with the buckets and streams in use
@@ -176,7 +173,8 @@ type Command struct {
 	Zone      zone.Origin `default:"muster." placeholder:"ZONE" help:"DNS zone that --dns serves (default ${default})."`
 	Replicas  int         `default:"1" placeholder:"N" help:"Number of JetStream replicas for the buckets that this process creates, 1 to 5 (default ${default}). An existing bucket with fewer replicas is not changed, and /readyz reports it."`
 
-	SecretFile   string   `placeholder:"FILE" help:"A secret from muster server keygen, with which the values of muster secret are sealed. Give all replicas the same one, and keep a copy (default: values are stored in clear). To replace a lost one, start once with its key id in MUSTER_LOST_KEY."`
+	SecretFile   string   `placeholder:"FILE" help:"A secret from muster server keygen, with which the values of muster secret are sealed. Give all replicas the same one, and keep a copy (default: values are stored in clear)."`
+	LostKey      string   `placeholder:"ID" help:"The id of a lost key, which --secret-file replaces. The log of a replica that lacks the key names it."`
 	MaxFileStore byteSize `placeholder:"SIZE" help:"The max_file_store of the NATS servers, such as 10GB. A cluster does not report this limit to clients, so pass it to get a warning before storage is full."`
 
 	BoardHosts   hostList `placeholder:"HOST,..." help:"Host names and IP addresses under which browsers may open the board, besides loopback names and the host of --board."`
@@ -203,9 +201,11 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 			return cli.Exit(cli.Usage, fmt.Errorf("--secret-file: %w", err))
 		}
 		config.key = seal.NewKey(secret)
-		if lost := os.Getenv(lostKeyVariable); lost != config.key.ID() {
-			config.key.Replaces = lost
+		if c.LostKey != config.key.ID() {
+			config.key.Replaces = c.LostKey
 		}
+	} else if c.LostKey != "" {
+		return cli.Exit(cli.Usage, errors.New("--lost-key needs the new key in --secret-file; create one with muster server keygen"))
 	}
 	log := cli.Log(std.Err)
 	dns, err := listenDNS(c.DNS, c.Zone, c.Functions) // nil without --dns; Close accepts nil
