@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"muster/internal/ctxtime"
+	"muster/runtime/backoff"
 )
 
 // streams holds the stream of each [Class]. Together they must fit into the storage that a node
@@ -33,6 +35,12 @@ var streams = [...]struct {
 
 func subject(c Class, user string) string { return fmt.Sprintf("_audit.%d.%s", c, user) }
 
+// digest returns a short name for the given texts that is valid in a subject or a header.
+func digest(texts ...string) string {
+	sum := sha256.Sum256([]byte(strings.Join(texts, " ")))
+	return hex.EncodeToString(sum[:12])
+}
+
 const (
 	repeatWindow = time.Minute
 	// maxRefusals is how many different refusals of one user a node records in each repeatWindow.
@@ -41,31 +49,51 @@ const (
 	maxRemembered = 100_000
 	// maxPending limits the entries of each class that wait for their stream.
 	maxPending = 4096
+	// maxBatch limits the writes in flight to one stream.
+	maxBatch = 256
 
 	writeTimeout = 2 * time.Second
 	// replyDelay is how long an entry may delay the reply to its request. The audit never fails a request.
 	replyDelay = 500 * time.Millisecond
 )
 
-// Recorder writes one node's entries.
+// Recorder writes one node's entries. Each class has its own queue and writer, so a flood of one class
+// does not delay the others.
 type Recorder struct {
-	js       jetstream.JetStream // of the users' account
+	js       jetstream.JetStream
 	replicas int
 	log      *slog.Logger
-	closing  context.Context //nolint:containedctx // ends the retries
-	close    context.CancelFunc
+	writers  sync.WaitGroup
+	giveUp   context.CancelFunc // ends the writers' retries
 
 	mu       sync.Mutex
+	queues   [len(streams)]chan pending // nil after Close
 	repeats  repeats
-	pending  [len(streams)]int
 	warnedAt time.Time
 }
 
+// pending is an entry on its way to its stream.
+type pending struct {
+	Stored
+	id   string        // lets the stream drop a duplicate
+	done chan struct{} // closed once the entry is stored or lost
+}
+
 // NewRecorder returns a Recorder that creates any missing stream with the given number of replicas.
-func NewRecorder(js jetstream.JetStream, replicas int, log *slog.Logger) *Recorder {
-	r := &Recorder{js: js, replicas: replicas, log: log}
-	r.closing, r.close = context.WithCancel(context.Background())
-	return r
+// nc is a connection to the users' account.
+func NewRecorder(nc *nats.Conn, replicas int, log *slog.Logger) (*Recorder, error) {
+	js, err := jetstream.New(nc, jetstream.WithPublishAsyncTimeout(writeTimeout))
+	if err != nil {
+		return nil, err
+	}
+	ctx, giveUp := context.WithCancel(context.Background())
+	r := &Recorder{js: js, replicas: replicas, log: log, giveUp: giveUp}
+	for c := range r.queues {
+		queue := make(chan pending, maxPending)
+		r.queues[c] = queue
+		r.writers.Go(func() { r.drain(ctx, queue) })
+	}
+	return r, nil
 }
 
 // repeats holds what has been recorded in the current repeatWindow.
@@ -90,102 +118,127 @@ func (r *repeats) admit(c Class, e Entry, now time.Time) (Entry, bool) {
 	return e, isNew
 }
 
-// Record stores an entry with the current time, and retries in the background if that fails. Entries with
-// the same id, unless that is "", are retries of one action. Record returns at once for a refusal, and
-// otherwise when the entry is stored, after replyDelay, or when ctx ends.
+// Record queues an entry with the current time. Equal entries with the same id, unless that is "", are
+// retries of one action and are stored once. Record returns at once for a refusal, and otherwise when
+// the entry is stored, after replyDelay, or when ctx ends.
 func (r *Recorder) Record(ctx context.Context, c Class, e Entry, id string) {
-	now, isNew := time.Now(), true
-	e = e.truncated()
-	r.mu.Lock()
-	if c != Change {
-		e, isNew = r.repeats.admit(c, e, now)
-	}
-	isFull := r.pending[c] >= maxPending
-	if isNew && !isFull {
-		r.pending[c]++
-	}
-	r.mu.Unlock()
-	if e.Time = now.UTC(); !isNew {
-		return
-	} else if isFull {
-		r.lose(c, e, errors.New("too many entries are waiting"))
-		return
-	}
-	stored := make(chan struct{})
-	go func() {
-		defer close(stored)
-		if err := r.write(r.closing, c, e, cmp.Or(id, nuid.Next())); err != nil {
-			r.lose(c, e, err)
-		}
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.pending[c]--
-	}()
-	if c != Refusal {
+	if done := r.enqueue(c, e.truncated(), id); done != nil && c != Refusal {
 		select {
-		case <-stored:
+		case <-done:
 		case <-ctx.Done():
 		case <-time.After(replyDelay):
 		}
 	}
 }
 
-// lose logs an entry that cannot be stored. It logs every change, and few of the others.
-func (r *Recorder) lose(c Class, e Entry, cause error) {
+// enqueue returns nil if the entry is a repeat or is lost.
+func (r *Recorder) enqueue(c Class, e Entry, id string) (done chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c == Change || time.Since(r.warnedAt) > repeatWindow {
+	now, isNew := time.Now(), true // under the lock, so that a queue is ordered by time
+	if c != Change {
+		e, isNew = r.repeats.admit(c, e, now)
+	}
+	if !isNew {
+		return nil
+	}
+	e.Time = now.UTC()
+	p := pending{Stored{c, e}, digest(e.User, e.Action, e.Target, e.Result, cmp.Or(id, nuid.Next())), make(chan struct{})}
+	select {
+	case r.queues[c] <- p:
+		return p.done
+	default:
+		r.logLost(p.Stored, errors.New("too many entries are waiting, or the node is stopping"))
+		return nil
+	}
+}
+
+// logLost logs every change that cannot be stored, and few of the other entries. The caller holds r.mu.
+func (r *Recorder) logLost(s Stored, cause error) {
+	if s.Class == Change || time.Since(r.warnedAt) > repeatWindow {
 		r.warnedAt = time.Now()
-		r.log.Warn("audit entry not stored", "at", e.Time, "user", e.User, "action", e.Action, "target", e.Target, "result", e.Result, "cause", cause)
+		r.log.Warn("audit entry not stored", "at", s.Time, "user", s.User, "action", s.Action, "target", s.Target, "result", s.Result, "cause", cause)
 	}
 }
 
-func message(c Class, e Entry) (*nats.Msg, error) {
-	data, err := json.Marshal(e)
-	user := sha256.Sum256([]byte(e.User))
-	return &nats.Msg{Subject: subject(c, fmt.Sprintf("%x", user[:8])), Data: data}, err
-}
-
-// write retries until the entry is stored or ctx ends.
-func (r *Recorder) write(ctx context.Context, c Class, e Entry, id string) error {
-	m, err := message(c, e)
-	if err != nil {
-		return err
-	}
-	key := sha256.Sum256([]byte(strings.Join([]string{e.Action, e.Target, id}, " ")))
-	for pause := 20 * time.Millisecond; ; pause = min(2*pause, writeTimeout) {
-		attempt, cancel := context.WithTimeout(ctx, writeTimeout)
-		_, err := r.js.PublishMsg(attempt, m, jetstream.WithMsgID(fmt.Sprintf("%x", key[:12])), jetstream.WithRetryAttempts(0))
-		if errors.Is(err, jetstream.ErrNoStreamResponse) {
-			err = errors.Join(err, r.create(attempt, c))
+// drain stores a queue's entries until the queue is closed.
+func (r *Recorder) drain(ctx context.Context, queue <-chan pending) {
+	for first := range queue {
+		batch := []pending{first}
+		for len(batch) < maxBatch && len(queue) > 0 {
+			batch = append(batch, <-queue)
 		}
-		cancel()
-		if err == nil || !ctxtime.Sleep(ctx, pause) {
+		err := r.store(ctx, batch)
+		r.mu.Lock()
+		for _, p := range batch {
+			if close(p.done); err != nil {
+				r.logLost(p.Stored, err)
+			}
+		}
+		r.mu.Unlock()
+	}
+}
+
+// store retries until the entries are stored or ctx ends.
+func (r *Recorder) store(ctx context.Context, batch []pending) (err error) {
+	for attempt := 0; ctx.Err() == nil; attempt++ {
+		if err = r.publish(ctx, batch); err == nil {
+			return nil
+		}
+		ctxtime.Sleep(ctx, backoff.After(attempt, 20*time.Millisecond, writeTimeout))
+	}
+	return errors.Join(err, ctx.Err())
+}
+
+// publish makes one attempt to store entries in order. If it finds a stream missing, it creates that
+// for the next attempt.
+func (r *Recorder) publish(ctx context.Context, batch []pending) error {
+	acks := make([]jetstream.PubAckFuture, len(batch))
+	for i, p := range batch {
+		data, err := json.Marshal(p.Entry)
+		if err == nil {
+			acks[i], err = r.js.PublishAsync(subject(p.Class, digest(p.User)), data, jetstream.WithMsgID(p.id), jetstream.WithRetryAttempts(0))
+		}
+		if err != nil {
 			return err
 		}
 	}
+	for i, ack := range acks {
+		select {
+		case <-ack.Ok():
+		case err := <-ack.Err():
+			if errors.Is(err, jetstream.ErrNoStreamResponse) {
+				err = errors.Join(err, r.ensureStream(ctx, batch[i].Class))
+			}
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }
 
-func (r *Recorder) create(ctx context.Context, c Class) error {
-	_, err := r.js.CreateStream(ctx, jetstream.StreamConfig{
-		Name: streams[c].name, Description: "audit of muster server", Subjects: []string{subject(c, "*")}, Replicas: r.replicas,
-		MaxBytes: streams[c].bytes, MaxMsgsPerSubject: streams[c].perUser, Duplicates: 10 * time.Minute, DenyDelete: true, DenyPurge: true,
-	})
+// ensureStream creates the stream of a class if it is missing.
+func (r *Recorder) ensureStream(ctx context.Context, c Class) error {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	_, err := r.js.Stream(ctx, streams[c].name)
+	if errors.Is(err, jetstream.ErrStreamNotFound) {
+		_, err = r.js.CreateStream(ctx, jetstream.StreamConfig{
+			Name: streams[c].name, Description: "audit of muster server", Subjects: []string{subject(c, "*")}, Replicas: r.replicas,
+			MaxBytes: streams[c].bytes, MaxMsgsPerSubject: streams[c].perUser, Duplicates: 10 * time.Minute, DenyDelete: true, DenyPurge: true,
+		})
+	}
 	return err
 }
 
 // CreateStreams creates the missing streams, and retries until ctx ends.
 func (r *Recorder) CreateStreams(ctx context.Context) {
-	for c := Change; int(c) < len(streams) && ctx.Err() == nil; {
-		attempt, cancel := context.WithTimeout(ctx, writeTimeout)
-		_, err := r.js.Stream(attempt, streams[c].name)
-		if errors.Is(err, jetstream.ErrStreamNotFound) {
-			err = r.create(attempt, c)
-		}
-		if cancel(); err == nil {
-			c++
-		} else {
-			ctxtime.Sleep(ctx, time.Second)
+	for c := range Class(len(streams)) {
+		for r.ensureStream(ctx, c) != nil {
+			if !ctxtime.Sleep(ctx, time.Second) {
+				return
+			}
 		}
 	}
 }
@@ -204,51 +257,37 @@ func (r *Recorder) Restore(ctx context.Context, entries []Stored) error {
 		}
 	}
 	r.CreateStreams(ctx)
-	for chunk := range slices.Chunk(entries, 256) {
-		if err := r.append(ctx, chunk); err != nil {
+	for chunk := range slices.Chunk(entries, maxBatch) {
+		if err := r.restoreChunk(ctx, chunk); err != nil {
 			return fmt.Errorf("restore the audit: %w", err)
 		}
 	}
 	return nil
 }
 
-// append stores entries in order.
-func (r *Recorder) append(ctx context.Context, entries []Stored) error {
-	acks := make([]jetstream.PubAckFuture, len(entries))
+func (r *Recorder) restoreChunk(ctx context.Context, entries []Stored) error {
+	batch := make([]pending, len(entries))
 	for i, s := range entries {
-		m, err := message(s.Class, s.Entry)
-		if err == nil {
-			acks[i], err = r.js.PublishMsgAsync(m)
+		if s.Class < 0 || int(s.Class) >= len(streams) {
+			return fmt.Errorf("an entry has the unknown class %d; use the release that wrote the backup", s.Class)
 		}
-		if err != nil {
-			return err
-		}
+		batch[i] = pending{Stored: s, id: nuid.Next()}
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for _, ack := range acks {
-		select {
-		case <-ack.Ok():
-		case err := <-ack.Err():
-			return err
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return nil
+	return r.store(ctx, batch)
 }
 
-// Close gives the pending entries a last chance, and logs those that remain.
+// Close gives the queued entries a second to be stored, and logs those that remain.
 func (r *Recorder) Close() {
-	isIdle := func() bool {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		return r.pending == [len(streams)]int{}
-	}
-	for deadline := time.Now().Add(time.Second); !isIdle() && time.Since(deadline) < time.Second; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			r.close()
+	r.mu.Lock()
+	for c, queue := range r.queues {
+		if r.queues[c] = nil; queue != nil {
+			close(queue)
 		}
 	}
-	r.close()
+	r.mu.Unlock()
+	defer time.AfterFunc(time.Second, r.giveUp).Stop()
+	r.writers.Wait()
+	r.js.CleanupPublisher()
 }

@@ -46,7 +46,7 @@ func (n *Node) recordUsersOp(ctx context.Context, key, action, target, id string
 	class, e := audit.Change, audit.Entry{User: n.auth.userName(key), Action: action, Target: target, Result: audit.OK}
 	if err != nil {
 		if reason := users.AsRefusal(err).Reason; reason == users.Unavailable {
-			e.Result, id = audit.Unknown, audit.Unknown+id
+			e.Result = audit.Unknown
 		} else {
 			class, e.Result, id = audit.Refusal, audit.Refused+": "+string(reason), ""
 		}

@@ -148,7 +148,9 @@ func (n *Node) start() error {
 	if n.log.js, err = jetstream.New(n.usersConn); err != nil {
 		return err
 	}
-	n.audit = audit.NewRecorder(n.log.js, len(n.All), n.Log)
+	if n.audit, err = audit.NewRecorder(n.usersConn, len(n.All), n.Log); err != nil {
+		return err
+	}
 	if err := n.checkStorage(); err != nil {
 		return err
 	}
