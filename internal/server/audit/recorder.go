@@ -35,6 +35,15 @@ var streams = [...]struct {
 
 func subject(c Class, user string) string { return fmt.Sprintf("_audit.%d.%s", c, user) }
 
+// limitedAs returns the user against whose limits an entry counts. Senders choose what follows the colon
+// in names such as trigger:SOURCE and unverified:NAME, so all names with one prefix share their limits.
+func limitedAs(user string) string {
+	if prefix, _, isChosen := strings.Cut(user, ":"); isChosen {
+		return prefix + ":*"
+	}
+	return user
+}
+
 // digest returns a short name for the given texts that is valid in a subject or a header.
 func digest(texts ...string) string {
 	sum := sha256.Sum256([]byte(strings.Join(texts, " ")))
@@ -108,9 +117,9 @@ func (r *repeats) admit(c Class, e Entry, now time.Time) (Entry, bool) {
 	if now.Sub(r.began) >= repeatWindow || len(r.seen) >= maxRemembered {
 		*r = repeats{now, map[Entry]bool{}, map[string]int{}}
 	}
-	if c == Refusal && !r.seen[e] {
-		if r.refusals[e.User]++; r.refusals[e.User] > maxRefusals {
-			e = Entry{User: e.User, Action: "audit.limit", Result: Refused + ": more requests in this minute, which are not listed"}
+	if user := limitedAs(e.User); c == Refusal && !r.seen[e] {
+		if r.refusals[user]++; r.refusals[user] > maxRefusals {
+			e = Entry{User: user, Action: "audit.limit", Result: Refused + ": more requests in this minute, which are not listed"}
 		}
 	}
 	isNew := !r.seen[e]
@@ -197,7 +206,7 @@ func (r *Recorder) publish(ctx context.Context, batch []pending) error {
 	for i, p := range batch {
 		data, err := json.Marshal(p.Entry)
 		if err == nil {
-			acks[i], err = r.js.PublishAsync(subject(p.Class, digest(p.User)), data, jetstream.WithMsgID(p.id), jetstream.WithRetryAttempts(0))
+			acks[i], err = r.js.PublishAsync(subject(p.Class, digest(limitedAs(p.User))), data, jetstream.WithMsgID(p.id), jetstream.WithRetryAttempts(0))
 		}
 		if err != nil {
 			return err
