@@ -8,12 +8,14 @@
 package audit
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
 
+	"muster/internal/custom"
 	"muster/internal/server/role"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -84,19 +86,23 @@ func isDryRun(op *spec.Op, body []byte) bool {
 	return !op.TakesRaw() && json.Unmarshal(body, &request) == nil && request.DryRun
 }
 
-// ofEvent describes an event, whose headers header returns. It returns no entry for the resolver's own
-// writes.
-func ofEvent(header func(name string) string, stored time.Time) (e Entry) {
+// ofEvent describes an event of the given stream, whose headers header returns. It returns no entry for
+// the resolver's own writes.
+func ofEvent(stream string, header func(name string) string, stored time.Time) (e Entry) {
 	user, _ := wire.DecodeHeader(header(wire.HeaderCEAuthID)) // "" if it is malformed
-	eventType, source := header(wire.HeaderCEType), strings.Fields(header(wire.HeaderStreamSource))
-	if len(source) < 2 || user == "" && eventType == wire.EventResolved {
-		return e
+	var bucket string
+	var revision uint64
+	if _, err := fmt.Sscan(header(wire.HeaderStreamSource), &bucket, &revision); err != nil {
+		return e // it is not the copy of a write
 	}
-	e = Entry{Time: stored.UTC(), User: user, Target: header(wire.HeaderCESubject), Result: "revision " + source[1]}
-	// The bucket's name comes from the server, whereas a custom function chooses its events' types.
-	e.Action = "write." + strings.TrimPrefix(source[0], wire.BucketStream("muster_"))
-	if name, isBuiltIn := eventActions[source[0]]; isBuiltIn {
-		e.Action = name
+	e = Entry{Time: stored.UTC(), User: user, Action: eventActions[bucket], Target: header(wire.HeaderCESubject), Result: fmt.Sprint("revision ", revision)}
+	if function, isCustom := strings.CutPrefix(stream, custom.EventStream("")); isCustom {
+		// A custom function writes these headers itself, and could name any user.
+		if e.Action = "function." + function + ".changed"; user != "" {
+			e.User = wire.ByUnverified + strings.TrimPrefix(user, wire.ByUnverified)
+		}
+	} else if user == "" && header(wire.HeaderCEType) == wire.EventResolved {
+		return Entry{}
 	}
 	return e.truncated()
 }

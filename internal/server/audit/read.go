@@ -117,7 +117,7 @@ func readStream(ctx context.Context, js jetstream.JetStream, q Query, isOwn bool
 		if err == nil && isOwn {
 			err = json.Unmarshal(m.Data(), &e)
 		} else if err == nil {
-			e = ofEvent(m.Headers().Get, meta.Timestamp)
+			e = ofEvent(q.Source, m.Headers().Get, meta.Timestamp)
 		}
 		if err != nil {
 			return Page{}, fmt.Errorf("read stream %s: %w", q.Source, err)
