@@ -45,10 +45,9 @@ type Options struct {
 	// Admit, if set, is called before each request for an op that changes state or is private, and
 	// rejects it by returning an error. It must not block.
 	Admit func(in *spec.Inbound) error
-	// Observe, if set, is called with the outcome of each request or trigger for an op that readers
-	// may not call, before that outcome is delivered. It may block, unless the op is hot or has failed
-	// before its handler ran.
-	Observe func(ctx context.Context, function string, op *Op, in *spec.Inbound, failure *wire.Error)
+	// Observe, if set, is called with the reply or the failure of each request or trigger for an op that
+	// readers may not call, before that is delivered. It may block unless the op is hot.
+	Observe func(ctx context.Context, function string, op *Op, in *spec.Inbound, reply any, failure *wire.Error)
 }
 
 // Bus is a process's connection to NATS, together with the buckets and streams that the process uses
@@ -63,7 +62,7 @@ type Bus struct {
 	tracer   spec.Tracer
 	disk     func() health.Disk // nil unless NATS runs in this process
 	admit    func(*spec.Inbound) error
-	observe  func(context.Context, string, *Op, *spec.Inbound, *wire.Error)
+	observe  func(context.Context, string, *Op, *spec.Inbound, any, *wire.Error)
 	deferred deferredReplies    // replies waiting for a reconnect
 	budget   subscriptionBudget // limits the extra subscriptions of all functions
 

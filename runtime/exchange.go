@@ -116,7 +116,7 @@ func (x *exchange) done(reply any, err error) {
 		if err != nil {
 			failure = x.requestOutcome(wire.AsError(err))
 		}
-		observe(&x.ctx, x.path, x.op, &x.in, failure)
+		observe(&x.ctx, x.path, x.op, &x.in, reply, failure)
 	}
 	if err != nil {
 		x.fail(err)

@@ -17,6 +17,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/server/role"
+	"muster/runtime/payload"
 	"muster/runtime/spec"
 	"muster/wire"
 )
@@ -32,9 +33,10 @@ type Entry struct {
 
 // Results. A refusal is Refused, a colon and the cause.
 const (
-	OK      = "ok"
-	Unknown = "unknown" // the request failed, but may have been applied
-	Refused = "refused"
+	OK        = "ok"
+	Unchanged = "unchanged" // the request succeeded, and its reply says that it changed nothing
+	Unknown   = "unknown"   // the request failed, but may have been applied in whole or in part
+	Refused   = "refused"
 )
 
 // Class selects the stream of an entry.
@@ -43,7 +45,7 @@ type Class int
 // Classes of entries. Repeats of a read or a refusal are recorded once per [repeatWindow].
 const (
 	Change Class = iota
-	Read
+	Read         // also a request that changed nothing
 	Refusal
 )
 
@@ -52,9 +54,9 @@ var routine = []string{
 	"resolve.register", "resolve.heartbeat", "resolve.deregister", "resolve.announce", "file.put", "file.fetch", "registry.report", "registry.events",
 }
 
-// OfRequest describes a request that a built-in function has handled. failure is nil if it has
-// succeeded. The entry has no Action if there is nothing to record.
-func OfRequest(function string, op *spec.Op, in *spec.Inbound, failure *wire.Error) (class Class, e Entry) {
+// OfRequest describes a request that a built-in function has answered with either reply or failure.
+// The entry has no Action if there is nothing to record.
+func OfRequest(function string, op *spec.Op, in *spec.Inbound, reply any, failure *wire.Error) (class Class, e Entry) {
 	isRefused := failure != nil && failure.Status() < 500 && !failure.Retryable()
 	if op.Hot() && !isRefused { // its change is an event
 		return class, e
@@ -65,12 +67,14 @@ func OfRequest(function string, op *spec.Op, in *spec.Inbound, failure *wire.Err
 		class, result = Refusal, Refused+": "+string(failure.Code)
 	case slices.Contains(routine, action), isDryRun(op, in.Data):
 		return class, e
-	case failure != nil && failure.Details["outcome"] != wire.Unknown:
+	case failure != nil && (!op.Changes || failure.Details["outcome"] == wire.NotApplied):
 		return class, e
 	case failure != nil:
-		class, result = Change, Unknown
+		result = Unknown
 	case !op.Changes:
 		class = Read
+	case isUnchanged(reply):
+		class, result = Read, Unchanged
 	}
 	ids := wire.SubjectIDs(nil, in.Subject, function, op.Name)
 	if slices.ContainsFunc(ids, func(id string) bool { return !wire.ValidName(id) }) {
@@ -84,6 +88,15 @@ func isDryRun(op *spec.Op, body []byte) bool {
 		DryRun bool `json:"dry_run"`
 	}
 	return !op.TakesRaw() && json.Unmarshal(body, &request) == nil && request.DryRun
+}
+
+// isUnchanged reports whether a reply has "changed": false. Not all replies have that field.
+func isUnchanged(reply any) bool {
+	var fields struct {
+		Changed *bool `json:"changed"`
+	}
+	data, err := payload.Encode(nil, reply)
+	return err == nil && json.Unmarshal(data, &fields) == nil && fields.Changed != nil && !*fields.Changed
 }
 
 // ofEvent describes an event of the given stream, whose headers header returns. It returns no entry for

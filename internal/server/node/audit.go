@@ -17,8 +17,11 @@ import (
 // This file passes what happens on the node to package audit.
 
 // Observe records a request that one of the node's functions has handled; see [runtime.Options].
-func (n *Node) Observe(ctx context.Context, function string, op *spec.Op, in *spec.Inbound, failure *wire.Error) {
-	if class, e := audit.OfRequest(function, op, in, failure); e.Action != "" {
+func (n *Node) Observe(ctx context.Context, function string, op *spec.Op, in *spec.Inbound, reply any, failure *wire.Error) {
+	switch class, e := audit.OfRequest(function, op, in, reply, failure); {
+	case e.Result == audit.Unknown: // in an outage, a caller retries many times
+		n.auth.record(ctx, class, e, in.RequestID)
+	case e.Action != "": // some ops ignore the id, so reusing one must not hide a change
 		n.auth.record(ctx, class, e, "")
 	}
 }
