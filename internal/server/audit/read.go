@@ -82,10 +82,8 @@ func readStream(ctx context.Context, js jetstream.JetStream, q Query, isOwn bool
 		return p, fmt.Errorf("open stream %s: %w", q.Source, err)
 	}
 	state := stream.CachedInfo().State
-	if q.After == 0 && isOwn && state.NumDeleted > 0 {
-		p.Discarded = q.Source + " has discarded the oldest entries of a user that reached its limit"
-	} else if q.After == 0 && state.FirstSeq > 1 && state.FirstTime.After(q.Since) {
-		p.Discarded = q.Source + " has discarded the entries before " + state.FirstTime.UTC().Format(time.RFC3339)
+	if q.After == 0 {
+		p.Discarded = discarded(q, state, isOwn)
 	}
 	if state.Msgs == 0 || state.LastSeq <= q.After || state.LastTime.Before(q.Since) {
 		return p, nil
@@ -94,14 +92,21 @@ func readStream(ctx context.Context, js jetstream.JetStream, q Query, isOwn bool
 		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: q.After + 1, HeadersOnly: !isOwn,
 		AckPolicy: jetstream.AckNonePolicy, InactiveThreshold: 10 * time.Second, Replicas: 1, MemoryStorage: true,
 	}
-	if q.After == 0 && !q.Since.IsZero() { // no entry is stored before its time
-		config.DeliverPolicy, config.OptStartSeq, config.OptStartTime = jetstream.DeliverByStartTimePolicy, 0, new(q.Since.Add(-time.Minute))
+	// No entry is stored before its time, unless the nodes' clocks differ.
+	if start := q.Since.Add(-time.Minute); q.After == 0 && start.After(state.FirstTime) {
+		config.DeliverPolicy, config.OptStartSeq, config.OptStartTime = jetstream.DeliverByStartTimePolicy, 0, &start
 	}
 	consumer, err := stream.CreateConsumer(ctx, config)
 	if err != nil {
 		return p, fmt.Errorf("read stream %s: %w", q.Source, err)
 	}
 	defer js.Conn().Publish(wire.APIConsumerDelete(q.Source, consumer.CachedInfo().Name), nil) //nolint:errcheck // it also expires
+	// The consumer may be on a node that lags, so it is read up to the leader's last sequence. If events
+	// were purged, that sequence may never arrive.
+	isPurged := !isOwn && state.NumDeleted > 0
+	if isPurged && consumer.CachedInfo().NumPending == 0 {
+		return p, nil
+	}
 	messages, err := consumer.Messages(jetstream.PullMaxMessages(pageSize))
 	if err != nil {
 		return p, err
@@ -126,12 +131,28 @@ func readStream(ctx context.Context, js jetstream.JetStream, q Query, isOwn bool
 			p.Entries = append(p.Entries, e)
 		}
 		// Restored entries are stored later than their times, so only events can end at Until.
-		if p.Next = meta.Sequence.Stream; p.Next >= state.LastSeq || !isOwn && !q.Until.IsZero() && meta.Timestamp.After(q.Until) {
+		isPast := !isOwn && !q.Until.IsZero() && meta.Timestamp.After(q.Until)
+		if p.Next = meta.Sequence.Stream; p.Next >= state.LastSeq || isPast || isPurged && meta.NumPending == 0 {
 			p.Next = 0
 			break
 		}
 	}
 	return p, nil
+}
+
+// discarded returns [Page.Discarded].
+func discarded(q Query, state jetstream.StreamState, isOwn bool) string {
+	switch {
+	case state.NumDeleted > 0 && isOwn:
+		return q.Source + " has discarded the oldest entries of a user that reached its limit"
+	case state.NumDeleted > 0:
+		return q.Source + " lacks events that were purged"
+	case state.Msgs == 0 && state.LastSeq > 0 && !state.LastTime.Before(q.Since):
+		return q.Source + " has discarded all its entries"
+	case state.FirstSeq > 1 && state.FirstTime.After(q.Since):
+		return q.Source + " has discarded the entries before " + state.FirstTime.UTC().Format(time.RFC3339)
+	}
+	return ""
 }
 
 // Merge passes the matching entries of the given sources to visit, oldest first. It keeps one page of
