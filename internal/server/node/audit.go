@@ -52,6 +52,9 @@ func (n *Node) recordUsersOp(ctx context.Context, key, action, target, id string
 			e.Result = audit.Unknown
 		} else {
 			class, e.Result, id = audit.Refusal, audit.Refused+": "+string(reason), ""
+			if _, err := role.Parse(target); err != nil {
+				e.Target = "" // it may be a whole token that was given in place of its ID
+			}
 		}
 	}
 	n.auth.record(ctx, class, e, id)
@@ -59,7 +62,7 @@ func (n *Node) recordUsersOp(ctx context.Context, key, action, target, id string
 
 // violation matches the message with which nats-server logs a denied subject. It has no other way to
 // report one. The client's own text comes after its id.
-var violation = regexp.MustCompile(`^\S+ - cid:(\d+) - .*(Publish|Subscription) Violation - Subject "([^"]*)`)
+var violation = regexp.MustCompile(`^\S+ - cid:(\d+) - .*(Publish|Subscription) Violation - (?:Subject|Reply) "([^"]*)`)
 
 // recordViolation records a message of the NATS server if it is about a denied subject.
 func (a *authenticator) recordViolation(message string) {
