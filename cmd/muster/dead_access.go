@@ -13,6 +13,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/internal/caller"
+	"muster/internal/server/role"
 	"muster/runtime/trigger"
 	"muster/wire"
 )
@@ -29,8 +30,8 @@ type deadLetters interface {
 const deadRequestTimeout = 10 * time.Second
 
 // withDeadLetters calls do with the stream, which admins and the role dead may use even if no
-// registry runs. If NATS denies that, it calls do again with the registry's ops. action describes
-// the command for its errors.
+// registry runs. For operators and readers, and for anyone whom NATS denies the stream, it calls do
+// with the registry's ops. action describes the command for its errors.
 func withDeadLetters(ctx context.Context, flags connection.Flags, action string, do func(context.Context, deadLetters) error) error {
 	direct, cancelOnDenial := connection.Refusable(ctx)
 	nc, err := flags.Dial(nats.Name("muster dead"), cancelOnDenial)
@@ -38,6 +39,10 @@ func withDeadLetters(ctx context.Context, flags connection.Flags, action string,
 		return connection.DialFailed(err)
 	}
 	defer nc.Close()
+	// The server would log the denial, and list it in the audit.
+	if r, err := role.ParseInbox(nc.Opts.InboxPrefix); err == nil && (r.Kind == role.Operator || r.Kind == role.Reader) {
+		return withDeadLetterOps(ctx, flags, do)
+	}
 	js, err := jetstream.New(nc)
 	if err != nil {
 		return fmt.Errorf("set up JetStream: %w", err)
@@ -51,6 +56,10 @@ func withDeadLetters(ctx context.Context, flags connection.Flags, action string,
 	case !errors.Is(context.Cause(direct), nats.ErrPermissionViolation):
 		return connection.Failed(direct, action, err)
 	}
+	return withDeadLetterOps(ctx, flags, do)
+}
+
+func withDeadLetterOps(ctx context.Context, flags connection.Flags, do func(context.Context, deadLetters) error) error {
 	client, err := caller.New(flags, deadRequestTimeout, nil)
 	if err != nil {
 		return err
