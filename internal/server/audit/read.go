@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/ctxtime"
 	"muster/internal/custom"
 	"muster/wire"
 )
@@ -107,25 +109,13 @@ func readStream(ctx context.Context, js jetstream.JetStream, q Query, isOwn bool
 	if isPurged && consumer.CachedInfo().NumPending == 0 {
 		return p, nil
 	}
-	messages, err := consumer.Messages(jetstream.PullMaxMessages(pageSize))
-	if err != nil {
-		return p, err
-	}
-	defer messages.Stop()
-	for matches, began := q.matcher(), time.Now(); len(p.Entries) < pageSize && (p.Next == 0 || time.Since(began) < pageTime); {
-		m, err := messages.Next(jetstream.NextContext(ctx))
-		var meta *jetstream.MsgMetadata
-		if err == nil {
-			meta, err = m.Metadata()
-		}
+	matches, began := q.matcher(), time.Now()
+	err = pull(ctx, consumer, func(m jetstream.Msg, meta *jetstream.MsgMetadata) (more bool, err error) {
 		var e Entry
-		if err == nil && isOwn {
+		if isOwn {
 			err = json.Unmarshal(m.Data(), &e)
-		} else if err == nil {
+		} else {
 			e = ofEvent(q.Source, m.Headers().Get, meta.Timestamp)
-		}
-		if err != nil {
-			return Page{}, fmt.Errorf("read stream %s: %w", q.Source, err)
 		}
 		if e.Action != "" && matches(e) {
 			p.Entries = append(p.Entries, e)
@@ -134,10 +124,40 @@ func readStream(ctx context.Context, js jetstream.JetStream, q Query, isOwn bool
 		isPast := !isOwn && !q.Until.IsZero() && meta.Timestamp.After(q.Until)
 		if p.Next = meta.Sequence.Stream; p.Next >= state.LastSeq || isPast || isPurged && meta.NumPending == 0 {
 			p.Next = 0
-			break
 		}
+		return p.Next != 0 && len(p.Entries) < pageSize && time.Since(began) < pageTime, err
+	})
+	if err != nil {
+		return Page{}, fmt.Errorf("read stream %s: %w", q.Source, err)
 	}
 	return p, nil
+}
+
+// pull passes a new consumer's messages to visit, until that wants no more or fails.
+//
+// A consumer on another node has no responders for a moment after it is created.
+// [jetstream.Consumer.Messages] ignores that reply and waits, so pull polls instead.
+func pull(ctx context.Context, consumer jetstream.Consumer, visit func(jetstream.Msg, *jetstream.MsgMetadata) (more bool, err error)) error {
+	for received := uint64(0); ctx.Err() == nil; {
+		batch, err := consumer.FetchNoWait(pageSize)
+		if err != nil {
+			return err
+		}
+		before := received
+		for m := range batch.Messages() {
+			meta, err := m.Metadata()
+			if received++; err != nil || meta.Sequence.Consumer != received {
+				return cmp.Or(err, errors.New("a message was lost on its way from another node"))
+			}
+			if more, err := visit(m, meta); !more || err != nil {
+				return err
+			}
+		}
+		if received == before {
+			ctxtime.Sleep(ctx, 10*time.Millisecond)
+		}
+	}
+	return ctx.Err()
 }
 
 // discarded returns [Page.Discarded].
