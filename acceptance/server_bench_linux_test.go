@@ -4,6 +4,7 @@ package acceptance
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"regexp"
@@ -59,12 +60,14 @@ func BenchmarkServer(b *testing.B) {
 	}
 }
 
-// BenchmarkServerBuilds compares this build of `muster server` with the binary that MUSTER_BASELINE names.
+var baseline = flag.String("baseline", "", "the muster binary with which BenchmarkServerBuilds compares this build")
+
+// BenchmarkServerBuilds compares this build of `muster server` with another.
 // The two take turns to go first. The metrics are the median ratios of requests per second within a round.
 func BenchmarkServerBuilds(b *testing.B) {
-	binaries := []string{"", os.Getenv("MUSTER_BASELINE")}
+	binaries := []string{"", *baseline}
 	if binaries[1] == "" {
-		b.Skip("set MUSTER_BASELINE")
+		b.Skip("it needs -baseline")
 	}
 	for _, size := range []int{1, 3} {
 		b.Run(fmt.Sprint("nodes=", size), func(b *testing.B) {
