@@ -190,7 +190,7 @@ func TestServerRestore_Interrupted(t *testing.T) {
 	second.hosts, second.secret = c.hosts, c.store(0)+"/secret"
 	// NATS rejects the events stream, which comes last.
 	intact := filesUnder(t, c.dir)[c.path("backup")]
-	unsigned := editBackup(t, intact, `"mac":`, `"no_mac":`) // or the edit would be refused at once
+	unsigned := asReleased(t, intact) // or the edit would be refused at once
 	broken := c.writeFile("broken", editBackup(t, unsigned, fmt.Sprintf(`"discard":"old","max_age":%d`, 30*24*time.Hour), `"max_age":1`))
 	second.refused(6, "restore stream "+wire.StreamEvents, second.nodeArgs(0, "--restore", broken)...)
 	second.refused(2, "a restore was interrupted", second.nodeArgs(0)...)

@@ -126,7 +126,9 @@ func TestServer_SealsSecretsAndAuthenticatesBackups(t *testing.T) {
 		return r, r.nodes[0].out.String()
 	}
 	c.refused(2, "was changed after it was written", newServerCluster(t, 1, nodePorts(t)).nodeArgs(0, "--restore", c.writeFile("edited", edited), "--secret-file", secret)...)
-	stripped := c.writeFile("stripped", editBackup(t, edited, `"mac":`, `"no_mac":`))
+	withoutMAC := c.writeFile("without-mac", editBackup(t, edited, `"mac":`, `"no_mac":`))
+	c.refused(2, "was changed after it was written", newServerCluster(t, 1, nodePorts(t)).nodeArgs(0, "--restore", withoutMAC, "--secret-file", secret)...)
+	stripped := c.writeFile("stripped", asReleased(t, edited))
 	if _, notice := restore(stripped, "--secret-file", secret); !strings.Contains(notice, "not authenticated") || !strings.Contains(notice, "admin:rita") {
 		t.Errorf("the restore of a backup without a MAC says:\n%s", notice)
 	}
@@ -146,4 +148,12 @@ func TestServer_SealsSecretsAndAuthenticatesBackups(t *testing.T) {
 	if set := lost.asAdmin("secret", "set", "db", "-f", c.path("value")); !strings.Contains(set, `"changed":true`) {
 		t.Errorf("setting a lost value again: %s", set)
 	}
+}
+
+// asReleased makes a backup look like one of version 3, which has no MAC.
+func asReleased(t *testing.T, backup string) string {
+	if strings.Contains(backupText(t, backup), `"version":2`) { // a new cluster has it once it seals secrets
+		backup = editBackup(t, backup, `"version":2`, `"version":1`)
+	}
+	return editBackup(t, backup, `"mac":`, `"no_mac":`)
 }

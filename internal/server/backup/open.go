@@ -28,6 +28,7 @@ type File struct {
 	Audit []audit.Stored
 
 	Authenticated bool // [File.Unlock] has checked the MAC
+	SameSecret    bool // [File.Unlock] was given the secret of the backup's cluster as the new one
 	SealsClear    bool // the caller sets it to have [File.Restore] seal the values that are in clear
 
 	data        io.ReadSeeker

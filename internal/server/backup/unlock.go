@@ -17,11 +17,17 @@ import (
 
 // This file holds the parts of a restore that need the cluster's secret.
 
+var errEdited = errors.New("the backup was changed after it was written, so nothing was restored; use another copy, or another backup")
+
 // Unlock checks the backup against the secret of the new cluster, and against that of the old one if
 // old is not nil. With dropUsers, neither needs to be the backup's. Call it before [File.Restore].
 func (f *File) Unlock(secret pki.Secret, old *pki.Secret, dropUsers bool) error {
+	if f.Version == formatSealed && f.Pin != "" && f.mac == nil {
+		return errEdited
+	}
 	f.key = seal.NewKey(secret)
 	isOwn, err := f.belongsTo(secret)
+	f.SameSecret = isOwn
 	isOld := false
 	if err == nil && old != nil {
 		f.oldKey = seal.NewKey(*old)
@@ -48,7 +54,7 @@ func (f *File) belongsTo(secret pki.Secret) (bool, error) {
 		return false, nil
 	}
 	if f.Authenticated = hmac.Equal(f.mac, secret.SignBackup(f.digest)); f.mac != nil && !f.Authenticated {
-		return false, errors.New("the backup was changed after it was written, so nothing was restored; use another copy, or another backup")
+		return false, errEdited
 	}
 	return true, nil
 }

@@ -50,14 +50,15 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, cluster Cluster) (
 		return Summary{}, err
 	}
 	header := Header{formatClear, rand.Text(), time.Now().UTC(), cluster.Directory.Pin}
-	if isSealed, err := hasMarker(ctx, nc, streams); err != nil {
+	isSealed, err := hasMarker(ctx, nc, streams)
+	if err != nil {
 		return Summary{}, err
-	} else if isSealed {
+	} else if isSealed && (header.Pin == "" || cluster.Sign != nil) { // a node's backup in this format always has a MAC
 		header.Version = formatSealed
 	}
 	compressor, _ := gzip.NewWriterLevel(out, gzip.BestSpeed) // the level is valid
 	digest := sha256.New()
-	w := &writer{js: js, format: header.Version, encoder: json.NewEncoder(io.MultiWriter(compressor, digest)), copied: map[string]uint64{}}
+	w := &writer{js: js, isSealed: isSealed, encoder: json.NewEncoder(io.MultiWriter(compressor, digest)), copied: map[string]uint64{}}
 	w.emit(record{Header: &header})
 	for _, u := range cluster.Directory.Users {
 		if w.emit(record{User: &u}); u.Revoked == nil {
@@ -151,11 +152,11 @@ func listStreams(ctx context.Context, js jetstream.JetStream) (all []*jetstream.
 
 type writer struct {
 	Summary
-	js      jetstream.JetStream
-	format  int
-	encoder *json.Encoder
-	err     error             // the first error of encoder
-	copied  map[string]uint64 // the last sequence of each stream that has been copied
+	js       jetstream.JetStream
+	isSealed bool // sealing had begun before the backup
+	encoder  *json.Encoder
+	err      error             // the first error of encoder
+	copied   map[string]uint64 // the last sequence of each stream that has been copied
 }
 
 func (w *writer) emit(r record) {
@@ -175,7 +176,7 @@ func (w *writer) copyStream(ctx context.Context, atStart *jetstream.StreamInfo) 
 	w.emit(record{Stream: &config})
 	visit := func(m *message, header nats.Header) error {
 		last = max(last, m.Seq)
-		if w.format == formatClear && m.Subject == secretsPrefix+seal.Marker {
+		if !w.isSealed && m.Subject == secretsPrefix+seal.Marker {
 			return errors.New("the cluster has just begun to seal its secrets; run the backup again")
 		}
 		if source, seq := sourceOf(header); custom.IsEventStream(name) && m.Seq > atStart.State.LastSeq && seq > w.copied[source] {
