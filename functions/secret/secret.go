@@ -153,7 +153,7 @@ func (f *function) remove(ctx context.Context, r *runtime.Request[struct{}]) (an
 			return v, err
 		}
 		if holder := used.SecretHolder(name); holder != "" {
-			return v, wire.Errorf(wire.InUse, "secret %s is in use by %s", name, holder)
+			return v, wire.Errorf(wire.InUse, "secret %s is in use by %s; an app uses a secret for as long as it keeps a version that names it, for rollbacks", name, holder)
 		}
 		deletions, err := f.deletions(ctx, name, secret.Versions)
 		return store.Decision{Removed: true, With: deletions}, err

@@ -62,7 +62,11 @@ func restoreNotice(n *node.Node) string {
 		text += fmt.Sprintf("- %d pending triggers were not run, because they may have run since. See: muster dead list\n", pending)
 	}
 	if lost := n.Restore.LostSecrets(); lost != nil {
-		text += "- These secrets are sealed with a secret that was not given. Set each again with muster secret set: " + strings.Join(lost, ", ") + "\n"
+		text += "- These secrets are sealed with a secret that was not given. Set each again with muster secret set: " + strings.Join(lost, ", ") + "\n" +
+			"  Do that before you resume or apply an app, and then run muster app restart for those that use them.\n"
+	}
+	if n.DropUsers && n.Restore.SameSecret {
+		text += "- The cluster still has the backup's secret. If that has leaked, restore again with a new one from muster server keygen, and pass the old one with --old-secret-file.\n"
 	}
 	if warning := n.Restore.Warning(n.DropUsers); warning != "" {
 		text += "WARNING: " + warning + "\n"

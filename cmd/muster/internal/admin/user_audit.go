@@ -91,7 +91,7 @@ func (c userAudit) Run(ctx context.Context, std cli.Streams) error {
 		out := auditOutput{out: bufio.NewWriter(std.Out), screen: screen.Of(std.Out), isJSON: c.Output == "json"}
 		err = audit.Merge(all.Sources, filter, ask, func(_ string, e audit.Entry) error { return out.add(e) })
 		if err == nil && out.count == 0 {
-			fmt.Fprintf(std.Err, "no entry matches since %s; see --since\n", filter.Since.UTC().Format(time.RFC3339))
+			fmt.Fprintf(std.Err, "no entry matches since %s; see --since, and give a user in full, as in operator:alice\n", filter.Since.UTC().Format(time.RFC3339))
 		}
 		return errors.Join(err, out.flush())
 	})
