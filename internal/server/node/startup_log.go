@@ -18,9 +18,10 @@ import (
 const startupGrace = 30 * time.Second
 
 // awaitingCluster matches the message or an attribute of a log record that says only that JetStream
-// is not available yet. Other warnings, such as of a damaged file or a wrong secret, never wait.
+// is not available yet. nats-server checks its own health as soon as it has read its metadata, and warns
+// of whatever is still catching up. Other warnings, such as of a damaged file or a wrong secret, never wait.
 var awaitingCluster = regexp.MustCompile(`^(bucket|stream|consumer) unusable$|^stream is missing|JetStream does not answer|context deadline exceeded|` +
-	`no responders|Waiting for routing|contact with a (meta leader|majority)`)
+	`no responders|Waiting for routing|contact with a (meta leader|majority)|still recovering meta layer|is not current( with the meta leader|: [a-z ]+)$`)
 
 // startupHandler lowers the records that match awaitingCluster to the debug level, until a deadline.
 // [Node.WarnIfNotReady] then reports what is left of them.

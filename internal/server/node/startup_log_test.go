@@ -14,6 +14,10 @@ func TestStartupLog_WarnsOnlyOfFaults(t *testing.T) {
 		starting, later bool // whether it is logged
 	}{
 		{"Waiting for routing to be established...", false, true},
+		{"JetStream stream 'MUSTER > S' is not current: group node unhealthy", false, true},
+		{"JetStream consumer 'MUSTER > S > C' is not current: consumer not found", false, true},
+		{"JetStream is not current with the meta leader", false, true},
+		{"JetStream stream 'MUSTER > S' is not current: stream write error: no space left on device", true, true},
 		{"Error trying to connect to route (attempt 29): connection refused", false, false},
 		{"Error trying to connect to route (attempt 30): connection refused", true, true},
 		{"Error trying to connect to route (attempt 100): connection refused", true, true},
