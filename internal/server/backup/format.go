@@ -22,6 +22,7 @@ import (
 
 // The format changes if an older release could not restore the file. A backup keeps the first one until
 // the cluster seals its secrets, so that a backup from the middle of an upgrade suits both releases.
+// If sealing begins during the backup, a second header follows the streams. An older release rejects that.
 const (
 	formatClear  = 1
 	formatSealed = 2 // adds sealed values and the audit

@@ -122,6 +122,8 @@ func Open(data io.ReadSeeker) (*File, error) {
 		switch rec, err := r.next(); {
 		case err != nil:
 			return nil, damaged(err)
+		case stream == nil && rec.Header != nil && rec.Header.ID == f.ID && rec.Header.Version <= formatSealed:
+			f.Version = max(f.Version, rec.Header.Version)
 		case stream == nil && rec.User != nil:
 			f.Users = append(f.Users, *rec.User)
 		case stream == nil && rec.Audit != nil:

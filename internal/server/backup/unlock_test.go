@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"io"
 	"strings"
 	"testing"
 
@@ -76,13 +77,16 @@ func TestWrite_NeverPutsSealedValuesInTheFirstFormat(t *testing.T) {
 			_, err := js.Publish(t.Context(), secretsPrefix+seal.Marker, []byte("id"))
 			return len(p), err
 		})
-		if _, err := Write(t.Context(), beginSealing, nc, Cluster{}); err == nil || !strings.Contains(err.Error(), "run the backup again") {
-			t.Errorf("a backup during which sealing begins: %v", err)
-		}
-		var file bytes.Buffer
-		must(Write(t.Context(), &file, nc, Cluster{}))
-		if f := must(Open(bytes.NewReader(file.Bytes()))); f.Version != formatSealed {
-			t.Errorf("the next backup has format %d", f.Version)
+		for _, first := range []int{formatClear, formatSealed} { // sealing begins during the first backup
+			var file bytes.Buffer
+			must(Write(t.Context(), io.MultiWriter(beginSealing, &file), nc, Cluster{}))
+			if _, header, _ := newReader(bytes.NewReader(file.Bytes())); header.Version != first {
+				t.Errorf("the backup begins with format %d, want %d", header.Version, first)
+			}
+			if f := must(Open(bytes.NewReader(file.Bytes()))); f.Version != formatSealed || f.sealedWith != "id" {
+				t.Errorf("a backup that begins with format %d ends with format %d and key %q", first, f.Version, f.sealedWith)
+			}
+			restored(t, file.Bytes())
 		}
 	})
 }

@@ -50,15 +50,15 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, cluster Cluster) (
 		return Summary{}, err
 	}
 	header := Header{formatClear, rand.Text(), time.Now().UTC(), cluster.Directory.Pin}
-	isSealed, err := hasMarker(ctx, nc, streams)
-	if err != nil {
+	maySeal := header.Pin == "" || cluster.Sign != nil // a node's backup in formatSealed always has a MAC
+	if isSealed, err := hasMarker(ctx, nc, streams); err != nil {
 		return Summary{}, err
-	} else if isSealed && (header.Pin == "" || cluster.Sign != nil) { // a node's backup in this format always has a MAC
+	} else if isSealed && maySeal {
 		header.Version = formatSealed
 	}
 	compressor, _ := gzip.NewWriterLevel(out, gzip.BestSpeed) // the level is valid
 	digest := sha256.New()
-	w := &writer{js: js, isSealed: isSealed, encoder: json.NewEncoder(io.MultiWriter(compressor, digest)), copied: map[string]uint64{}}
+	w := &writer{js: js, encoder: json.NewEncoder(io.MultiWriter(compressor, digest)), copied: map[string]uint64{}}
 	w.emit(record{Header: &header})
 	for _, u := range cluster.Directory.Users {
 		if w.emit(record{User: &u}); u.Revoked == nil {
@@ -69,6 +69,10 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, cluster Cluster) (
 		if err := w.copyStream(ctx, s); err != nil {
 			return Summary{}, fmt.Errorf("back up stream %s: %w", s.Config.Name, err)
 		}
+	}
+	if w.isSealed && maySeal && header.Version != formatSealed {
+		header.Version = formatSealed
+		w.emit(record{Header: &header})
 	}
 	if cluster.ReadAudit != nil && header.Version == formatSealed {
 		if err := audit.Merge(audit.OwnSources(), audit.Filter{}, cluster.ReadAudit, w.copyAudit); err != nil {
@@ -153,7 +157,7 @@ func listStreams(ctx context.Context, js jetstream.JetStream) (all []*jetstream.
 type writer struct {
 	Summary
 	js       jetstream.JetStream
-	isSealed bool // sealing had begun before the backup
+	isSealed bool // the backup holds [seal.Marker]
 	encoder  *json.Encoder
 	err      error             // the first error of encoder
 	copied   map[string]uint64 // the last sequence of each stream that has been copied
@@ -176,9 +180,7 @@ func (w *writer) copyStream(ctx context.Context, atStart *jetstream.StreamInfo) 
 	w.emit(record{Stream: &config})
 	visit := func(m *message, header nats.Header) error {
 		last = max(last, m.Seq)
-		if !w.isSealed && m.Subject == secretsPrefix+seal.Marker {
-			return errors.New("the cluster has just begun to seal its secrets; run the backup again")
-		}
+		w.isSealed = w.isSealed || m.Subject == secretsPrefix+seal.Marker
 		if source, seq := sourceOf(header); custom.IsEventStream(name) && m.Seq > atStart.State.LastSeq && seq > w.copied[source] {
 			return nil // the event's change was made after its bucket was copied
 		}
