@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/runtime/natstest"
@@ -92,6 +93,19 @@ func TestStoreNotConnected(t *testing.T) {
 		l.proxy.Heal()
 		l.awaitRecovery(t, "known")
 		wantDoc(t, view(t, l.store, "known"), tally{"a": 1, "back": 1})
+	})
+}
+
+func TestStoreServesAsSoonAsItHasReconnected(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
+		update(t, l.store, "known", store.Origin{}, add("a"))
+		reconnected := l.bus.Conn().StatusChanged(nats.CONNECTED)
+		l.proxy.Cut()
+		natstest.Eventually(t, limit, "a poll has failed", func() bool { return l.log.LastPoll().Err != nil })
+		l.proxy.Heal()
+		<-reconnected
+		wantChanged(t, update(t, l.store, "known", store.Origin{}, add("a")), tally{"a": 2})
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/ctxtime"
 	"muster/internal/reserve"
 	"muster/runtime/internal/events"
 	"muster/runtime/link"
@@ -282,6 +283,19 @@ func (k *Bucket) Usable() error {
 		return err
 	}
 	return nil
+}
+
+// awaitUsable is like Usable, but after a reconnect it first waits for a new poll. The server delivers
+// requests as soon as the connection is back, and the last poll says nothing about the bucket.
+// It is for reads only: the poll may find a new bucket, for which a waiting write was not computed.
+func (k *Bucket) awaitUsable(ctx context.Context) error {
+	for l := k.account.link; ; k.Poll() {
+		err := k.state.Load().err
+		isOutdated := err != nil && err.Details["reason"] == wire.NotConnected && l.NC.IsConnected() && l.Closing.Err() == nil
+		if !isOutdated || !ctxtime.Sleep(ctx, 5*time.Millisecond) {
+			return k.Usable()
+		}
+	}
 }
 
 // requestError triggers a poll and returns the error for a failed request on subject, sent at

@@ -65,7 +65,7 @@ func (k *Bucket) At(ctx context.Context, rev uint64) (store.Revision, error) {
 
 // get requests one message from the stream leader. The result has Revision 0 if none matches.
 func (k *Bucket) get(ctx context.Context, req server.GetRequest) (store.Revision, error) {
-	if err := k.Usable(); err != nil {
+	if err := k.awaitUsable(ctx); err != nil {
 		return store.Revision{}, err
 	}
 	body, err := json.Marshal(req)
@@ -323,7 +323,7 @@ func (k *Bucket) errUnsupported(detail string) *wire.Error {
 // Keys returns the bucket's keys in sorted order, including keys with a delete marker but not those
 // of idempotency records. It implements [store.Log].
 func (k *Bucket) Keys(ctx context.Context) ([]string, error) {
-	if err := k.Usable(); err != nil {
+	if err := k.awaitUsable(ctx); err != nil {
 		return nil, err
 	}
 	start := time.Now()

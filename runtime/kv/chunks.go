@@ -16,7 +16,7 @@ import (
 // ReadChunk returns the value of a key that is written only once, or nil if the key is absent. It
 // uses a direct get, which is twice as fast as a read from the leader because the value is not base64.
 func (k *Bucket) ReadChunk(ctx context.Context, key string) ([]byte, error) {
-	if err := k.Usable(); err != nil {
+	if err := k.awaitUsable(ctx); err != nil {
 		return nil, err
 	}
 	directCtx, cancel := context.WithTimeout(ctx, 4*k.account.link.Timeout())
