@@ -53,6 +53,8 @@ func TestSledAsHive(t *testing.T) {
 		f.change("members", membersBody(all[1:]...))
 		labelled("ha", "zone:z")
 		labelled("hd", "part:913-0000019 rack:r1 serial:d")
+		labelled("hb", "part:913-0000019 rack:r1 serial:b")
+		time.Sleep(time.Second) // join may still be labelling the hives, and would overwrite the move
 		mustRequest(t, f.nc, "muster.declare.label.hb", `{"labels":{"rack":"moved"}}`).mustSucceed(t)
 		mustRequest(t, f.nc, "muster.join.reset.r1", `{"confirm":"r1","force":true}`, wire.HeaderTimeout, "20s").mustSucceed(t)
 		labelled("hd", "")
