@@ -111,7 +111,7 @@ const clientEnv = "MUSTER_PEERS_JOB"
 type clientConfig struct {
 	Kind        kind // the system under test
 	IDs         bool // changes carry request ids
-	URLs        []string
+	Access      access
 	First       int // ID of the process's first caller
 	Callers     int
 	Connections int
@@ -130,7 +130,7 @@ func serveClient(encoded string) error {
 	stores := make([]store, cfg.Connections)
 	for i := range stores {
 		var err error
-		if stores[i], err = dial(ctx, cfg, cfg.URLs[i%len(cfg.URLs)], &cache); err != nil {
+		if stores[i], err = openStore(ctx, cfg, cfg.Access.URLs[i%len(cfg.Access.URLs)], &cache); err != nil {
 			return err
 		}
 	}
@@ -149,9 +149,8 @@ func serveClient(encoded string) error {
 // clientPool holds an RPC connection to each client process of a system.
 type clientPool []*rpc.Client
 
-// startClients starts the client processes for s, the system under test, whose servers are at urls.
-// The stop function kills the processes.
-func startClients(ctx context.Context, s system, urls []string) (pool clientPool, stop func(), err error) {
+// startClients starts the client processes for s, the system under test. The stop function kills them.
+func startClients(ctx context.Context, s system, a access) (pool clientPool, stop func(), err error) {
 	ctx, kill := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	stop = func() { kill(); running.Wait() }
@@ -166,7 +165,7 @@ func startClients(ctx context.Context, s system, urls []string) (pool clientPool
 	}
 	n := s.clientProcesses()
 	for i := range n {
-		encoded, err := json.Marshal(clientConfig{s.kind, s.ids, urls, i * maxCallers / n, maxCallers / n, connections / n})
+		encoded, err := json.Marshal(clientConfig{s.kind, s.ids, a, i * maxCallers / n, maxCallers / n, connections / n})
 		if err != nil {
 			return nil, nil, err
 		}

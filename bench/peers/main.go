@@ -41,9 +41,9 @@ func main() {
 		b.musters = append(b.musters, path)
 		return errors.Join(err, checkExecutable(path))
 	})
-	flag.Func("store", "`setup` to measure: cluster, memory, disk or slow (default: one table for each)", func(name string) error {
+	flag.Func("store", "`setup` to measure: server, node, cluster, memory, disk or slow (default: one table for each)", func(name string) error {
 		if b.setups = slices.DeleteFunc(availableSetups(), func(s setup) bool { return s.name != name }); len(b.setups) == 0 {
-			return errors.New("must be cluster, memory, disk or slow; memory requires a tmpfs at /dev/shm, and slow requires strace")
+			return errors.New("must be server, node, cluster, memory, disk or slow; memory requires a tmpfs at /dev/shm, and slow requires strace")
 		}
 		return nil
 	})
@@ -160,11 +160,11 @@ func (b bench) measure(ctx context.Context, s system, setup setup, t *table) err
 		return err
 	}
 	defer servers.stop()
-	urls, err := s.start(ctx, servers)
+	access, err := s.start(ctx, servers)
 	if err != nil {
 		return err
 	}
-	clients, stopClients, err := startClients(ctx, s, urls)
+	clients, stopClients, err := startClients(ctx, s, access)
 	if err != nil {
 		return err
 	}

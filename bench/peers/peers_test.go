@@ -79,7 +79,9 @@ func TestBench_EverySystemRunsEveryWorkload(t *testing.T) {
 	var out, failures bytes.Buffer
 	b := bench{kinds: kinds, setups: availableSetups(), only: regexp.MustCompile(""), rounds: 1, time: 100 * time.Millisecond, warmUp: 20 * time.Millisecond, stderr: &failures}
 	if testing.Short() { // these take long, and differ from the others only in the servers' settings
-		b.setups = slices.DeleteFunc(b.setups, func(s setup) bool { return s.name == "slow" || s.name == "disk" })
+		b.setups = slices.DeleteFunc(b.setups, func(s setup) bool {
+			return s.name == "slow" || s.name == "disk" || s.name == "node" || s.name == "cluster"
+		})
 	}
 	if err := b.run(t.Context(), &out); err != nil {
 		t.Fatalf("%v\n%s%s", err, &failures, &out)
@@ -88,7 +90,7 @@ func TestBench_EverySystemRunsEveryWorkload(t *testing.T) {
 	for _, setup := range b.setups {
 		want += len(slices.DeleteFunc(systems(setup, "", []string{"muster"}), func(s system) bool { return !slices.Contains(kinds, s.kind) }))
 	}
-	figures := regexp.MustCompile(`(?m)^\| (Muster|etcd|plain loop), [124] [^|]*\| [1-9]`).FindAllString(out.String(), -1)
+	figures := regexp.MustCompile(`(?m)^\| (Muster|etcd|plain loop)[^|]*\| [1-9]`).FindAllString(out.String(), -1)
 	if len(figures) != want || want < 3 {
 		t.Errorf("%d rows with figures, want %d:\n%s", len(figures), want, &out)
 	}

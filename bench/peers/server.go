@@ -144,10 +144,18 @@ func (s *servers) startNATS(ctx context.Context, program string) ([]string, erro
 	return urls, s.startStore(ctx, members)
 }
 
-// startEtcd starts the etcd members with their default settings, which sync every write, and returns
-// their URLs.
-func (s *servers) startEtcd(ctx context.Context, program string) ([]string, error) {
-	urls, peers := s.freeURLs("http"), s.freeURLs("http")
+// startEtcd starts the etcd members with their default settings, which sync every write.
+func (s *servers) startEtcd(ctx context.Context, program string) (access, error) {
+	scheme, cert, tlsFlags := "http", "", []string(nil)
+	if s.nodes { // As on Muster's nodes, all connections use TLS, and peers verify each other.
+		scheme, cert = "https", filepath.Join(s.dir, "etcd.pem")
+		key := filepath.Join(s.dir, "etcd.key")
+		if err := writeCertificate(cert, key); err != nil {
+			return access{}, err
+		}
+		tlsFlags = []string{"--cert-file", cert, "--key-file", key, "--peer-cert-file", cert, "--peer-key-file", key, "--peer-trusted-ca-file", cert, "--peer-client-cert-auth"}
+	}
+	urls, peers, monitors := s.freeURLs(scheme), s.freeURLs(scheme), s.freeURLs("http")
 	var cluster []string
 	for i, peer := range peers {
 		cluster = append(cluster, fmt.Sprintf("e%d=%s", i, peer))
@@ -155,12 +163,13 @@ func (s *servers) startEtcd(ctx context.Context, program string) ([]string, erro
 	members := make([]member, s.members)
 	for i := range members {
 		name := "e" + strconv.Itoa(i)
-		members[i] = member{urls[i] + "/health", []string{
+		members[i] = member{monitors[i] + "/health", append([]string{
 			program, "--name", name, "--data-dir", filepath.Join(s.dir, name), "--listen-client-urls", urls[i], "--advertise-client-urls", urls[i],
 			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i], "--initial-cluster", strings.Join(cluster, ","),
-		}}
+			"--listen-metrics-urls", monitors[i],
+		}, tlsFlags...)}
 	}
-	return urls, s.startStore(ctx, members)
+	return access{URLs: urls, CA: cert}, s.startStore(ctx, members)
 }
 
 // startMuster starts one `muster serve` replica that connects to the NATS server at url.
@@ -202,4 +211,13 @@ func freeAddress() string {
 		return freeAddress()
 	}
 	return l.Addr().String()
+}
+
+// retry calls try until it succeeds, for at most requestTimeout, and returns its last error.
+func retry(try func() error) error {
+	for end := time.Now().Add(requestTimeout); ; time.Sleep(50 * time.Millisecond) {
+		if err := try(); err == nil || time.Now().After(end) {
+			return err
+		}
+	}
 }

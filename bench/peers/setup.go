@@ -14,6 +14,7 @@ type setup struct {
 	dir        string
 	members    int           // number of NATS or etcd servers
 	synced     bool          // the servers must sync every write to disk before they acknowledge it
+	nodes      bool          // Muster runs as `muster server`, and etcd uses TLS too
 	fsyncDelay time.Duration // added to every fsync
 	processes  []int         // the numbers of replicas or client processes to measure
 	workloads  []workload
@@ -27,6 +28,12 @@ func availableSetups() []setup {
 		disk = os.TempDir()
 	}
 	all := []setup{{
+		name: "server", title: "three nodes with TLS", dir: disk, members: 3, synced: true, nodes: true, processes: []int{1},
+		workloads: []workload{ownRecords, conflicting, oneRecord, reads, oneCaller, fsyncs},
+	}, {
+		name: "node", title: "one node with TLS", dir: disk, members: 1, synced: true, nodes: true, processes: []int{1},
+		workloads: []workload{ownRecords, oneRecord, reads, oneCaller, fsyncs},
+	}, {
 		name: "cluster", title: "three synced servers", dir: disk, members: 3, synced: true, processes: []int{1, 4},
 		workloads: []workload{ownRecords, conflicting, oneRecord, reads, oneCaller, fsyncs},
 	}, {

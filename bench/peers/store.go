@@ -31,14 +31,18 @@ type store interface {
 	rewrite(ctx context.Context, record string) error
 }
 
-// dial opens a connection to the server at url. cache is shared by all etcd connections of the
+// openStore opens a connection to the server at url. cache is shared by all etcd connections of the
 // process; see etcdStore.
-func dial(ctx context.Context, cfg clientConfig, url string, cache *sync.Map) (store, error) {
+func openStore(ctx context.Context, cfg clientConfig, url string, cache *sync.Map) (store, error) {
 	if cfg.Kind == kindEtcd || cfg.Kind == kindTunedEtcd {
-		c, err := clientv3.New(clientv3.Config{Endpoints: []string{url}})
+		trust, err := trusting(cfg.Access.CA)
+		if err != nil {
+			return nil, err
+		}
+		c, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, TLS: trust})
 		return etcdStore{c, cfg.Kind == kindTunedEtcd, cache}, err
 	}
-	nc, err := nats.Connect(url)
+	requests, nc, err := cfg.Access.connect(url)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +55,7 @@ func dial(ctx context.Context, cfg clientConfig, url string, cache *sync.Map) (s
 		return loopStore{kv}, err
 	}
 	kv, err := js.KeyValue(ctx, wire.BucketWanted)
-	return musterStore{client.Declare(nc), cfg.IDs, nc, kv}, err
+	return musterStore{client.Declare(requests), cfg.IDs, nc, kv}, err
 }
 
 const loopBucket = "hives"
@@ -75,8 +79,8 @@ func createLoopBucket(ctx context.Context, url string) error {
 // musterStore sends requests to Muster's declare function, which does the read-modify-write.
 type musterStore struct {
 	declare client.DeclareCalls
-	ids     bool // every change carries a request id
-	nc      *nats.Conn
+	ids     bool               // every change carries a request id
+	nc      *nats.Conn         // may access JetStream
 	kv      jetstream.KeyValue // the bucket behind declare
 }
 

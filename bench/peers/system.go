@@ -62,35 +62,49 @@ func systems(setup setup, binDir string, musters []string) []system {
 			name = filepath.Base(program)
 		}
 		rows := scaled(system{name: name, kind: kindMuster, server: nats, muster: program}, "replica", "s")
+		if setup.nodes { // every node is a replica
+			rows[0].name = name
+		}
 		withIDs := rows[0]
 		withIDs.name, withIDs.ids = withIDs.name+", request ids", true
 		muster = append(append(muster, rows...), withIDs)
 	}
 	plainEtcd := scaled(system{name: "etcd", kind: kindEtcd, server: etcd}, "client process", "es")
 	tunedEtcd := []system{{name: "etcd, cached revisions and backoff", kind: kindTunedEtcd, server: etcd, processes: 1}}
-	if setup.members > 1 { // The plain loop is left out, because followers would serve it stale reads.
+	if setup.members > 1 || setup.nodes { // Followers would serve the plain loop stale reads, and it has no user on a node.
 		return slices.Concat(plainEtcd[:1], tunedEtcd, muster)
 	}
 	return slices.Concat(muster, plainEtcd, tunedEtcd, scaled(system{name: "plain loop", kind: kindLoop, server: nats}, "client process", "es"))
 }
 
-// start starts the system's server processes, adds them to group, and returns the URLs that callers
-// connect to. Replicas and callers are spread evenly over the members of a cluster.
-func (s system) start(ctx context.Context, group *servers) (urls []string, err error) {
-	if s.kind == kindEtcd || s.kind == kindTunedEtcd {
+// access tells callers how to reach a system.
+type access struct {
+	URLs            []string
+	CA              string // for etcd with TLS: the path of the certificate to trust
+	Operator, Admin string // for `muster server`: the paths of NATS contexts
+}
+
+// start starts the system's server processes and adds them to group. Replicas and callers are spread
+// evenly over the members of a cluster.
+func (s system) start(ctx context.Context, group *servers) (access, error) {
+	switch {
+	case s.kind == kindEtcd || s.kind == kindTunedEtcd:
 		return group.startEtcd(ctx, s.server)
+	case group.nodes:
+		return group.startNodes(ctx, s.muster)
 	}
-	if urls, err = group.startNATS(ctx, s.server); err != nil {
-		return nil, err
+	urls, err := group.startNATS(ctx, s.server)
+	if err != nil {
+		return access{}, err
 	}
 	if s.kind == kindLoop {
-		return urls, createLoopBucket(ctx, urls[0])
+		return access{URLs: urls}, createLoopBucket(ctx, urls[0])
 	}
 	first := rand.N(len(urls)) // the servers have unequal numbers of callers, so favour none
 	for i := range s.processes {
 		if err := group.startMuster(ctx, s.muster, urls[(first+i)%len(urls)]); err != nil {
-			return nil, err
+			return access{}, err
 		}
 	}
-	return urls, nil
+	return access{URLs: urls}, nil
 }
