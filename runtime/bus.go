@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"muster/internal/health"
+	"muster/internal/steer"
 	"muster/runtime/kv"
 	"muster/runtime/link"
 	"muster/runtime/queue"
@@ -42,6 +43,9 @@ type Options struct {
 	// replica's health report.
 	Disk func() health.Disk
 
+	// Router, if set, is the NATS server in this process, which is one of a cluster.
+	Router steer.Router
+
 	// Admit, if set, is called before each request for an op that changes state or is private, and
 	// rejects it by returning an error. It must not block.
 	Admit func(in *spec.Inbound) error
@@ -61,6 +65,7 @@ type Bus struct {
 	version  string
 	tracer   spec.Tracer
 	disk     func() health.Disk // nil unless NATS runs in this process
+	router   steer.Router       // nil unless NATS runs in this process, in a cluster
 	admit    func(*spec.Inbound) error
 	observe  func(context.Context, string, *Op, *spec.Inbound, any, *wire.Error)
 	deferred deferredReplies    // replies waiting for a reconnect
@@ -76,7 +81,7 @@ type Bus struct {
 // Connect returns a Bus that connects in the background. It does not wait for a server, and fails
 // only if the options are invalid.
 func Connect(o Options) (*Bus, error) {
-	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, disk: o.Disk, admit: o.Admit, observe: o.Observe, served: map[string]*Service{}}
+	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, disk: o.Disk, router: o.Router, admit: o.Admit, observe: o.Observe, served: map[string]*Service{}}
 	l := link.New(o.Log, b.connectionChanged)
 	l.Custom = o.Custom
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)

@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"muster/internal/ctxtime"
+	"muster/internal/steer"
 	"muster/runtime/holder"
 	"muster/runtime/internal/reader"
 	"muster/runtime/internal/syncx"
@@ -95,12 +97,7 @@ func (e *extraSubscriptions) run(ctx context.Context) {
 		denied := e.participate(ctx, subject, heartbeats)
 		e.setPreferred(true) // without an election, every replica does its share
 		e.drainAll()
-		dispatched := make(chan struct{})
-		e.barrier(func() { close(dispatched) })
-		select {
-		case <-dispatched:
-		case <-l.Closing.Done(): // the connection is closing
-		}
+		e.awaitDispatched()
 		reader.Drain(sub)
 		if !denied {
 			return
@@ -261,6 +258,7 @@ func (e *extraSubscriptions) dropAll() {
 
 // dispatch passes queued requests to the service until the connection closes.
 func (e *extraSubscriptions) dispatch() {
+	routed := steer.Subject(e.service.bus.id, "")
 	for {
 		select {
 		case <-e.service.bus.link.Closing.Done():
@@ -272,9 +270,19 @@ func (e *extraSubscriptions) dispatch() {
 				}
 				continue
 			}
-			op := e.ops[m.Sub.Subject]
-			e.service.receive(op, e.service.metrics[op.Name], m.Subject, m.Reply, m.Data, m.Header)
+			op := e.ops[strings.TrimPrefix(m.Sub.Subject, routed)]
+			e.service.receive(op, e.service.metrics[op.Name], strings.TrimPrefix(m.Subject, routed), m.Reply, m.Data, m.Header)
 		}
+	}
+}
+
+// awaitDispatched waits until all messages that are currently queued are dispatched, or the connection closes.
+func (e *extraSubscriptions) awaitDispatched() {
+	dispatched := make(chan struct{})
+	e.barrier(func() { close(dispatched) })
+	select {
+	case <-dispatched:
+	case <-e.service.bus.link.Closing.Done():
 	}
 }
 

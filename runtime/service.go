@@ -53,6 +53,9 @@ type Service struct {
 	extraSubs *extraSubscriptions
 	older     atomic.Pointer[olderReplicas] // latest count of replicas that run an older release
 
+	stopSteering func() // nil unless the replica has a router
+	steering     sync.WaitGroup
+
 	handlers      sync.WaitGroup   // running request handlers
 	workers       sync.WaitGroup   // background goroutines
 	inFlight      atomic.Int64     // admitted requests
@@ -168,7 +171,13 @@ func (s *Service) startTriggers(reg prometheus.Registerer) {
 	// After a stall, treat requests as old until the queue of extraSubs has drained too.
 	b.link.Pulse.AddQueue(s.extraSubs.barrier)
 	b.link.Work.Go(s.extraSubs.dispatch)
-	s.workers.Go(func() { s.extraSubs.run(b.link.Feeding) })
+	if b.router != nil && slices.ContainsFunc(s.fn.Buckets, func(u Use) bool { return u.Writes }) {
+		ctx, stop := context.WithCancel(b.link.Feeding)
+		s.stopSteering = stop
+		s.steering.Go(func() { s.extraSubs.steer(ctx, b.router) })
+	} else {
+		s.workers.Go(func() { s.extraSubs.run(b.link.Feeding) })
+	}
 	if !s.fn.Custom {
 		s.workers.Go(func() { s.watchOlder(b.link.Feeding) })
 	}
@@ -179,7 +188,7 @@ func (s *Service) startTriggers(reg prometheus.Registerer) {
 func (b *Bus) awaitReady(ctx context.Context, fn Function) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	for fn.Ready != nil && b.link.NC.IsConnected() && slices.ContainsFunc(fn.Ready(), func(c Check) bool { return !c.OK }) {
+	for b.link.NC.IsConnected() && !isReady(&fn) {
 		if !ctxtime.Sleep(ctx, 5*time.Millisecond) {
 			return
 		}
@@ -187,6 +196,11 @@ func (b *Bus) awaitReady(ctx context.Context, fn Function) {
 }
 
 const readyTimeout = time.Second
+
+// isReady reports whether fn's own readiness checks pass.
+func isReady(fn *Function) bool {
+	return fn.Ready == nil || !slices.ContainsFunc(fn.Ready(), func(c Check) bool { return !c.OK })
+}
 
 func (s *Service) addEndpoint(op *Op) error {
 	m := s.metrics[op.Name]
@@ -269,6 +283,14 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 		for _, s := range services {
 			s.deadlines.endBy(end.Add(-min(stopMargin, time.Until(end)/4))) // caps the deadline of every request
 		}
+	}
+	for _, s := range services {
+		if s.stopSteering != nil {
+			s.stopSteering()
+		}
+	}
+	for _, s := range services {
+		s.steering.Wait()
 	}
 	b.link.StopFeeds() // stops watches and workers; workers requeue unfinished items
 	for _, s := range services {

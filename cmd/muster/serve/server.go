@@ -163,7 +163,7 @@ func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, sy
 		return err
 	}
 	defer stopBoard()
-	options := runtime.Options{Dial: n.Dial, Replicas: len(n.All), MaxFileStore: n.MaxFileStore, Disk: n.Disk, Admit: n.Admit, Observe: n.Observe}
+	options := runtime.Options{Dial: n.Dial, Replicas: len(n.All), MaxFileStore: n.MaxFileStore, Disk: n.Disk, Router: n.Router, Admit: n.Admit, Observe: n.Observe}
 	p, err := startProcess(ctx, options, processConfig{http: c.HTTP, dns: dns, nodeChecks: n.Checks, key: n.Key(), nodes: len(n.All)}, n.Log)
 	if err != nil && ctx.Err() != nil {
 		return nil

@@ -21,7 +21,7 @@ func startOn(t *testing.T, dir string, withJetStream bool) (*server.Server, <-ch
 	failures := make(chan string, 100)
 	srv, err := newNATS(&server.Options{StoreDir: dir, JetStream: withJetStream, Host: "127.0.0.1", Port: server.RANDOM_PORT})
 	if err == nil {
-		err = startNATS(srv, slog.New(slog.DiscardHandler), func(message string) { failures <- message }, func(string) {})
+		err = startNATS(srv, &serverLogger{log: slog.New(slog.DiscardHandler), writeFailed: func(message string) { failures <- message }, onError: func(string) {}})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -21,6 +21,7 @@ import (
 	"muster/internal/server/audit"
 	"muster/internal/server/role"
 	"muster/internal/server/users"
+	"muster/internal/steer"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -67,7 +68,11 @@ var everything = runtime.Permissions{Publish: []string{">"}, Subscribe: []string
 var requestConnections = []string{users.CallConnection, users.WatchConnection, users.StatusConnection, users.CompletionConnection}
 
 func loginOf(r role.Role) login {
-	return login{name: r.User(), account: r.Account(), permissions: r.Permissions()}
+	l := login{name: r.User(), account: r.Account(), permissions: r.Permissions()}
+	if l.account == role.AccountInside { // requests from other accounts are checked before they are routed
+		l.permissions.Publish = steer.WithCopies(l.permissions.Publish)
+	}
+	return l
 }
 
 func newAuthenticator(log *slog.Logger) *authenticator {

@@ -20,7 +20,7 @@ func StartNATS(options *server.Options, log *slog.Logger) (*server.Server, error
 	if err != nil {
 		return nil, err
 	}
-	return srv, startNATS(srv, log, func(string) {}, func(string) {})
+	return srv, startNATS(srv, &serverLogger{log: log, writeFailed: func(string) {}, onError: func(string) {}})
 }
 
 func newNATS(options *server.Options) (*server.Server, error) {
@@ -33,10 +33,9 @@ func newNATS(options *server.Options) (*server.Server, error) {
 	return srv, nil
 }
 
-// startNATS starts srv. It calls writeFailed when an error has disabled a store or a Raft log, and
-// onError for every error.
-func startNATS(srv *server.Server, log *slog.Logger, writeFailed, onError func(message string)) (err error) {
-	logger := &serverLogger{log: log, writeFailed: writeFailed, onError: onError, fatal: make(chan string, 1)}
+// startNATS starts srv, and waits until it accepts connections.
+func startNATS(srv *server.Server, logger *serverLogger) (err error) {
+	logger.fatal = make(chan string, 1)
 	srv.SetLogger(logger, false, false) // no debug or trace output
 	srv.Start()
 	for deadline := time.Now().Add(listenTimeout); err == nil; {

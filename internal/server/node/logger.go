@@ -19,9 +19,10 @@ type serverLogger struct {
 	logged recentMessages
 	fatal  chan string // receives the first fatal message
 
+	onNotice    func(format string, args ...any) // may be nil
 	onError     func(message string)
-	writeFailed func(message string)
-	hasFailed   atomic.Bool // writeFailed has been called
+	writeFailed func(message string) // called when an error has disabled a store or a Raft log
+	hasFailed   atomic.Bool          // writeFailed has been called
 }
 
 // counter matches the parts of a message that differ between its repeats: the number of an attempt,
@@ -53,7 +54,12 @@ func (l *serverLogger) write(level slog.Level, message string) {
 	}
 }
 
-func (l *serverLogger) Noticef(string, ...any)   {}
+func (l *serverLogger) Noticef(f string, v ...any) {
+	if l.onNotice != nil {
+		l.onNotice(f, v...)
+	}
+}
+
 func (l *serverLogger) Debugf(string, ...any)    {}
 func (l *serverLogger) Tracef(string, ...any)    {}
 func (l *serverLogger) Warnf(f string, v ...any) { l.write(slog.LevelWarn, fmt.Sprintf(f, v...)) }

@@ -30,7 +30,9 @@ import (
 	"muster/internal/server/enrol"
 	"muster/internal/server/pki"
 	"muster/internal/server/role"
+	"muster/internal/server/router"
 	"muster/internal/server/users"
+	"muster/internal/steer"
 )
 
 // Config configures a node.
@@ -56,6 +58,8 @@ type Config struct {
 // Node is a running node.
 type Node struct {
 	Config
+	Router steer.Router // nil for a single node
+
 	store *store
 	srv   *server.Server
 	auth  *authenticator
@@ -114,7 +118,7 @@ func (n *Node) start() error {
 	n.log.applied.Store(seq)
 	logins := []login{
 		{name: "node", account: accountUsers, permissions: everything}, {name: "node", account: accountEnrol, permissions: everything},
-		{name: "node", account: role.AccountInside, permissions: everything}, loginOf(functionsRole), loginOf(boardRole),
+		{name: "node", account: role.AccountInside, permissions: everything}, functionsLogin(), loginOf(boardRole),
 	}
 	keys := make([]enrol.Key, len(logins))
 	for i, l := range logins {
@@ -135,7 +139,16 @@ func (n *Node) start() error {
 		return err
 	}
 	n.auth.srv, n.functionsKey, n.boardKey = n.srv, keys[3], keys[4]
-	if err := startNATS(n.srv, n.Log, n.disk.fail, n.auth.recordViolation); err != nil {
+	logger := &serverLogger{log: n.Log, writeFailed: n.disk.fail, onError: n.auth.recordViolation}
+	if len(n.All) > 1 {
+		account, err := n.srv.LookupAccount(role.AccountInside)
+		if err != nil {
+			return fmt.Errorf("configure NATS: %w", err)
+		}
+		r := router.New(n.srv, account, func() bool { return !n.isStale() })
+		n.Router, logger.onNotice = r, r.Notice
+	}
+	if err := startNATS(n.srv, logger); err != nil {
 		return err
 	}
 	n.auth.read(func(d *users.Directory) { n.auth.importFunctions(d.Users) })
@@ -168,6 +181,13 @@ func (n *Node) warnOfLoopback() {
 }
 
 var functionsRole = role.Role{Kind: role.Function, Names: []string{role.AllFunctions}}
+
+// functionsLogin returns the login of the node's own functions, which also receive routed requests.
+func functionsLogin() login {
+	l := loginOf(functionsRole)
+	l.permissions.Subscribe = append(l.permissions.Subscribe, steer.Subject("*", ">"))
+	return l
+}
 
 // Dial connects to the node's NATS server, within the process, as the user of all functions.
 func (n *Node) Dial(options ...nats.Option) (*nats.Conn, error) {
