@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -46,7 +45,8 @@ const natsClusterConf = `cluster { name: whole, listen: %q, advertise: %q, route
 `
 
 // startServers starts n servers, as a cluster if n > 1, and returns when all of them are healthy.
-func startServers(t testing.TB, n int) []*natsProcess {
+// settings are added to each server's config file.
+func startServers(t testing.TB, n int, settings ...string) []*natsProcess {
 	t.Helper()
 	var all []*natsProcess
 	var routeAddresses []string
@@ -56,7 +56,7 @@ func startServers(t testing.TB, n int) []*natsProcess {
 	for i, s := range all {
 		client, monitor, dir := reserveAddress(t), reserveAddress(t), t.TempDir()
 		s.url, s.monitor, s.conf = "nats://"+client, "http://"+monitor, filepath.Join(dir, "server.conf")
-		conf := fmt.Sprintf(natsConf, s.name, client, monitor, dir)
+		conf := fmt.Sprintf(natsConf, s.name, client, monitor, dir) + strings.Join(settings, "\n") + "\n"
 		if n > 1 {
 			routes := []string{"nats-route://" + routeAddresses[i]} // A route to itself makes the server expect a cluster of n.
 			for j, other := range all {
@@ -142,25 +142,23 @@ func (s *natsProcess) waitHealthy(n int) {
 	})
 }
 
-// slowConsumers returns the server's count of slow consumers, or -1 if the server does not respond.
-func (s *natsProcess) slowConsumers() int {
+// droppedClients returns how many clients the server has disconnected because they read too slowly
+// or missed its pings, or -1 if the server does not respond.
+func (s *natsProcess) droppedClients() int {
 	var v struct {
-		Slow int `json:"slow_consumers"`
+		Slow  struct{ Clients int } `json:"slow_consumer_stats"`
+		Stale struct{ Clients int } `json:"stale_connection_stats"`
 	}
 	if !s.getMonitor("/varz", &v) {
 		return -1
 	}
-	return v.Slow
+	return v.Slow.Clients + v.Stale.Clients
 }
 
 // getMonitor decodes a page of the server's monitoring endpoint into v, and reports whether that
 // succeeded.
 func (s *natsProcess) getMonitor(path string, v any) bool {
-	u, err := url.JoinPath(s.monitor, path)
-	if err != nil {
-		return false
-	}
-	r, err := (&http.Client{Timeout: 2 * time.Second}).Get(u)
+	r, err := (&http.Client{Timeout: 2 * time.Second}).Get(s.monitor + path)
 	if err != nil {
 		return false
 	}

@@ -28,6 +28,7 @@ type requestStats struct {
 	mu         sync.Mutex
 	sent       int
 	rejected   map[wire.Code]int // number of error replies, by code
+	waiting    []time.Time       // when each request in flight was sent
 	unanswered []unansweredRequest
 	malformed  []error // invalid replies and unexpected client errors
 }
@@ -39,8 +40,10 @@ type unansweredRequest struct {
 	err          error
 }
 
+const clockFormat = "15:04:05.000"
+
 func (u unansweredRequest) String() string {
-	return fmt.Sprintf("%s at %s, for %v: %v", u.subject, u.began.Format("15:04:05.000"), u.ended.Sub(u.began).Round(time.Millisecond), u.err)
+	return fmt.Sprintf("%s at %s, for %v: %v", u.subject, u.began.Format(clockFormat), u.ended.Sub(u.began).Round(time.Millisecond), u.err)
 }
 
 func newRequestStats() *requestStats { return &requestStats{rejected: map[wire.Code]int{}} }
@@ -59,10 +62,15 @@ func (t *requestStats) request(nc *nats.Conn, limit time.Duration, subject, body
 	if t == nil {
 		return tryRequest(nc, limit, subject, body, headers...)
 	}
+	t.mu.Lock()
 	began := time.Now()
+	t.waiting = append(t.waiting, began)
+	t.mu.Unlock()
 	a, err := tryRequest(nc, faultReplyWait, subject, body, append(slices.Clone(headers), wire.HeaderTimeout, faultRequestTimeout.String())...)
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	i := slices.Index(t.waiting, began)
+	t.waiting = slices.Delete(t.waiting, i, i+1)
 	t.sent++
 	switch {
 	case err == nil && a.failure != nil:
@@ -104,6 +112,16 @@ func (t *requestStats) unansweredOutside(windows []window) (all []unansweredRequ
 		}
 	}
 	return all
+}
+
+// waitingOutside reports whether a request is in flight that was sent after the last of the windows
+// and before end.
+func (t *requestStats) waitingOutside(windows []window, end time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.ContainsFunc(t.waiting, func(sent time.Time) bool {
+		return sent.Before(end) && (len(windows) == 0 || !sent.Before(windows[len(windows)-1].ended))
+	})
 }
 
 func (t *requestStats) String() string {

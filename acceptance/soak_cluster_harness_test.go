@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -54,7 +56,7 @@ type clusterFaultTest struct {
 func startClusterFaultTest(t *testing.T) *clusterFaultTest {
 	t.Helper()
 	w := &clusterFaultTest{
-		t: t, servers: startServers(t, 3), stats: newRequestStats(), injected: map[string]int{},
+		t: t, servers: startServers(t, 3, deployedPings(t)...), stats: newRequestStats(), injected: map[string]int{},
 		writeGaps: map[string]time.Duration{}, lookupGaps: map[string]time.Duration{},
 	}
 	w.url = joinURLs(w.servers)
@@ -78,6 +80,27 @@ func startClusterFaultTest(t *testing.T) *clusterFaultTest {
 		w.wg.Wait()
 	})
 	return w
+}
+
+// deployedPings returns the ping settings of deploy/nats/cluster.conf. They decide when a server
+// drops a silent client or route.
+func deployedPings(t *testing.T) []string {
+	t.Helper()
+	conf, err := os.ReadFile("../deploy/nats/cluster.conf")
+	settings := regexp.MustCompile(`(?m)^ping_(interval|max):.*$`).FindAllString(string(conf), -1)
+	if len(settings) != 2 {
+		t.Fatalf("want ping_interval and ping_max in cluster.conf, got %q (%v)", settings, err)
+	}
+	return settings
+}
+
+// explainFailure logs the servers' queue interest if the test has failed. It must run before the
+// test's cleanup, which stops the processes.
+func (w *clusterFaultTest) explainFailure() {
+	if w.failed() {
+		summary, _ := queueInterest(w.servers)
+		w.t.Log(summary)
+	}
 }
 
 // startReplica starts a replica that serves all functions, and waits until it is ready. Readiness

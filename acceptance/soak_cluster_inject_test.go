@@ -27,28 +27,29 @@ type fault struct {
 	inject func(*clusterFaultTest) // causes the failure and repairs it before returning
 }
 
+// faults is the order of the first pass. Only one server restarts before the leader's server is
+// frozen, because a restart clears the wrong queue interest that earlier faults may have left.
 var faults = []fault{
-	// This fault is first, while the client connections are still spread over all servers.
-	{"leader's server partitioned", true, (*clusterFaultTest).partitionLeader},
-	{"replica killed", true, func(w *clusterFaultTest) { w.killReplica(0) }},
 	{"rolling restart of replicas", false, (*clusterFaultTest).restartReplicas},
 	{"leaders step down", false, (*clusterFaultTest).stepDown},
-	{"server killed", true, func(w *clusterFaultTest) { w.killServer(0) }},
-	{"replica frozen and flooded", true, func(w *clusterFaultTest) { w.freezeReplica(1) }},
-	{"server killed", true, func(w *clusterFaultTest) { w.killServer(1) }},
 	{"a client reads too slowly", false, (*clusterFaultTest).slowConsumer},
 	{"records and requests too large", false, (*clusterFaultTest).sendOversized},
+	// This is the first lossy fault, while the client connections are still spread over all servers.
+	{"leader's server partitioned", true, (*clusterFaultTest).partitionLeader},
+	{"replica killed", true, func(w *clusterFaultTest) { w.killReplica(0) }},
+	{"replica frozen and flooded", true, func(w *clusterFaultTest) { w.freezeReplica(1) }},
+	{"server killed", true, func(w *clusterFaultTest) { w.killServer(0) }},
 	{"leader's server frozen", true, (*clusterFaultTest).freezeLeader},
 	{"bucket full", false, (*clusterFaultTest).fillBucket},
+	{"server killed", true, func(w *clusterFaultTest) { w.killServer(1) }},
 	{"server killed", true, func(w *clusterFaultTest) { w.killServer(2) }},
 }
 
-// recoveryGrace extends a lossy fault. On a loaded machine single requests can go unanswered for a few
-// seconds after a server has rejoined, and the next fault must not be blamed for them.
-const recoveryGrace = 3 * time.Second
+// calmPeriod follows each lossy fault. Every request that is sent in it must be answered.
+const calmPeriod = 2 * time.Second
 
 // inject runs one fault, waits until writes and lookups succeed again, and records how long each
-// was unavailable.
+// was unavailable. It fails the test if a request is lost outside a lossy fault.
 func (w *clusterFaultTest) inject(f fault) {
 	w.t.Helper()
 	w.probe.writes.reset()
@@ -57,15 +58,27 @@ func (w *clusterFaultTest) inject(f fault) {
 	f.inject(w)
 	w.waitProgress(10)
 	if f.lossy {
-		<-time.After(recoveryGrace)
 		w.lossyWindows = append(w.lossyWindows, window{began, time.Now()})
 	}
 	_, writes := w.probe.writes.snapshot()
 	_, lookups := w.probe.lookups.snapshot()
 	w.injected[f.name]++
 	w.writeGaps[f.name], w.lookupGaps[f.name] = max(w.writeGaps[f.name], writes), max(w.lookupGaps[f.name], lookups)
-	w.t.Logf("%s: %v, longest without a write %v, without a lookup %v", f.name, time.Since(began).Round(time.Millisecond),
-		writes.Round(time.Millisecond), lookups.Round(time.Millisecond))
+	w.t.Logf("%s: from %s to %s, longest without a write %v, without a lookup %v", f.name, began.Format(clockFormat),
+		time.Now().Format(clockFormat), writes.Round(time.Millisecond), lookups.Round(time.Millisecond))
+	if f.lossy {
+		<-time.After(calmPeriod)
+	}
+	// A lost request ends only after faultReplyWait. Without this wait it would overlap the next lossy
+	// fault, which would excuse it and might restart the server that is at fault.
+	now := time.Now()
+	natstest.Eventually(w.t, recoveryLimit, "earlier requests have ended", func() bool { return !w.stats.waitingOutside(w.lossyWindows, now) })
+	if len(w.stats.unansweredOutside(w.lossyWindows)) > 0 {
+		w.t.Errorf("requests were lost after the fault %q", f.name)
+	}
+	if summary, consistent := queueInterest(w.servers); !consistent {
+		w.t.Log(summary)
+	}
 }
 
 // waitProgress waits until the probe has completed n more writes and n more lookups.
@@ -106,26 +119,25 @@ func (w *clusterFaultTest) killServer(i int) {
 }
 
 // freezeReplica freezes a replica for at least 5 s, so that its term as the resolver expires if it
-// has one. It also floods the replica with requests until the server disconnects it as a slow
-// consumer.
+// has one. It also floods the replica with requests until the server disconnects it.
 func (w *clusterFaultTest) freezeReplica(i int) {
 	p := w.replicas[i]
 	p.freeze()
 	defer p.signal(syscall.SIGCONT)
-	slowConsumers := func() (n int) {
+	dropped := func() (n int) {
 		for _, s := range w.servers {
-			n += max(s.slowConsumers(), 0)
+			n += max(s.droppedClients(), 0)
 		}
 		return n
 	}
-	before, began := slowConsumers(), time.Now()
+	before, began := dropped(), time.Now()
 	body := fmt.Appendf(nil, `{"no":"%s"}`, strings.Repeat("x", 200<<10))
 	natstest.Eventually(w.t, recoveryLimit, "the replica is disconnected", func() bool {
 		for range 20 {
 			_ = w.nc(3).PublishRequest("muster.declare.set.flood.a", w.nc(3).NewInbox(), body)
 		}
 		_ = w.nc(3).FlushTimeout(time.Second)
-		return slowConsumers() > before
+		return dropped() > before
 	})
 	natstest.Eventually(w.t, recoveryLimit, "another replica has had time to become leader", func() bool { return time.Since(began) > 5*time.Second })
 }
@@ -171,13 +183,13 @@ func (w *clusterFaultTest) slowConsumer() {
 	if _, err := c.Write([]byte("CONNECT {\"verbose\":false}\r\nSUB slow.> 1\r\nSUB $KV.> 2\r\nPING\r\n")); err != nil {
 		w.t.Fatal(err)
 	}
-	before, body := s.slowConsumers(), bytes.Repeat([]byte("x"), 200<<10)
+	before, body := s.droppedClients(), bytes.Repeat([]byte("x"), 200<<10)
 	natstest.Eventually(w.t, recoveryLimit, "the slow consumer is disconnected", func() bool {
 		for range 10 {
 			_ = w.nc(0).Publish("slow.x", body)
 		}
 		_ = w.nc(0).FlushTimeout(time.Second)
-		return before >= 0 && s.slowConsumers() > before
+		return before >= 0 && s.droppedClients() > before
 	})
 }
 

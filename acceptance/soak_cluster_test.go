@@ -19,6 +19,7 @@ import (
 func TestClusterFaults(t *testing.T) {
 	soak := soakDuration(t)
 	w := startClusterFaultTest(t)
+	defer w.explainFailure()
 	if soak > 0 {
 		w.logThroughput()
 	}
