@@ -216,6 +216,42 @@ func TestReplicas_CutOffAndBack(t *testing.T) {
 	})
 }
 
+// A replica whose server stops responding elects itself, but sends that server no extra subscriptions.
+func TestReplicas_DoNotSubscribeOnASilentServer(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		s := natstest.Start(t)
+		lines, replicas := make([]*natstest.Proxy, 2), make([]*program, 2)
+		for i := range replicas {
+			lines[i] = natstest.StartProxy(t, s.URL())
+			replicas[i] = serveProcess(t, lines[i].URL(), "declare")
+		}
+		c := startWriteLoad(t, s.URL())
+		// A replica that has been the preferred writer knows the server's limit, and can subscribe at once.
+		i := waitBusiest(t, replicas)
+		lines[i].Blackhole(true)
+		natstest.Eventually(t, startLimit, "the other replica takes over", func() bool { return preferredWriters(replicas) == 2 })
+		<-time.After(time.Second)
+		lines[i].Blackhole(false)
+		natstest.Eventually(t, startLimit, "one preferred writer steps down", func() bool { return preferredWriters(replicas) == 1 })
+		i = 1 - waitBusiest(t, replicas)
+
+		var subscribed atomic.Int64
+		lines[i].OnClientBytes(func(b []byte) {
+			if strings.HasPrefix(string(b), "SUB muster.declare.") {
+				subscribed.Add(1)
+			}
+		})
+		lines[i].DropToClient(true)
+		natstest.Eventually(t, startLimit, "the replica elects itself", func() bool { return preferredWriters(replicas[i:i+1]) == 1 })
+		<-time.After(time.Second)
+		if n := subscribed.Load(); n > 0 {
+			t.Errorf("the replica sent %d subscriptions", n)
+		}
+		lines[i].DropToClient(false)
+		c.check()
+	})
+}
+
 // Users from an older release may not exchange heartbeats. Their replicas are ready, serve
 // requests, and log the missing permission.
 func TestReplicas_WithUsersOfAnOlderRelease(t *testing.T) {

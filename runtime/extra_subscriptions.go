@@ -200,6 +200,12 @@ func (e *extraSubscriptions) adjust(n int) (reached bool) {
 	if e.count == n {
 		return true
 	}
+	// A replica whose server is frozen hears no heartbeats, and elects itself. Its subscriptions would
+	// wait in the socket and, after the thaw, attract requests to a connection that it has abandoned.
+	// They can also outlive the connection; see TestAssumeQueueInterestCanOutliveItsConnection.
+	if nc := e.service.bus.link.NC; n > e.count && nc.FlushTimeout(reader.DrainTimeout) != nil {
+		return nc.IsClosed()
+	}
 	e.count = min(max(n, e.count-adjustStep), e.count+adjustStep)
 	var removed []*nats.Subscription
 	for subject, subs := range e.subs {
