@@ -248,13 +248,16 @@ func (e *extraSubscriptions) drainAll() {
 	}
 }
 
-// dropAll removes all extra subscriptions without draining. It is called while disconnected. If
+// dropAll removes all extra subscriptions without waiting. It is called while disconnected. If
 // they were kept, the client would resend them all at once on reconnect, the busy server might then
 // not answer the client's pings in time, and the client would reconnect in an endless loop.
+//
+// The client can reconnect at any point of the loop, and resend the remaining subscriptions. The server
+// then uses them until it has read that they ended, which can take seconds. They are therefore drained.
 func (e *extraSubscriptions) dropAll() {
 	for _, subs := range e.subs {
 		for _, s := range subs {
-			_ = s.Unsubscribe() // fails only if the connection is closed
+			_ = s.Drain() // fails only if the connection is closed
 		}
 		e.service.bus.budget.addHeld(-len(subs))
 	}

@@ -75,10 +75,8 @@ func (b *subscriptionBudget) limit(measured func()) int {
 
 // measure sets b.spare for the given connection.
 func (b *subscriptionBudget) measure(ctx context.Context, connection uint64) {
-	b.mu.Lock()
-	needed := b.link.NC.NumSubscriptions() - b.held + reservedSubscriptions
-	b.mu.Unlock()
-	allowed, err := b.countAllowed(ctx, needed+maxExtraSubscriptions)
+	// The second reserve covers the subscriptions that the replica adds during the measurement.
+	allowed, err := b.countAllowed(ctx, b.link.NC.NumSubscriptions()+2*reservedSubscriptions+maxExtraSubscriptions)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.measuring = false
@@ -89,7 +87,9 @@ func (b *subscriptionBudget) measure(ctx context.Context, connection uint64) {
 		}
 		return
 	}
-	b.connection, b.spare, b.retryAt = connection, max(allowed-needed, 0), time.Time{}
+	// The extra subscriptions of the last connection have drained by now.
+	needed := b.link.NC.NumSubscriptions() - b.held + reservedSubscriptions
+	b.connection, b.spare, b.retryAt = connection, min(max(allowed-needed, 0), maxExtraSubscriptions), time.Time{}
 	if b.spare < maxExtraSubscriptions {
 		b.link.Log.Info("max_subscriptions limits the preferred writer", "extra_subscriptions", b.spare)
 	}
