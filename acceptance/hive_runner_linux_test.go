@@ -320,13 +320,6 @@ func BenchmarkRunner_Check(b *testing.B) {
 	web := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer web.Close()
 	h := startHost(b)
-	ticks := func() (sum float64) { // hundredths of a second
-		for _, field := range strings.Fields(readLines(b, fmt.Sprintf("/proc/%d/stat", h.hive.cmd.Process.Pid))[0])[13:15] {
-			n, _ := strconv.ParseFloat(field, 64)
-			sum += n
-		}
-		return sum
-	}
 	for b.Loop() {
 		for unit, check := range map[string]string{"%core": "", "%core-http": `,"check":{"http":"` + web.URL + `"}`} {
 			agents := []string{`"a":` + sleeper(check)}
@@ -335,9 +328,25 @@ func BenchmarkRunner_Check(b *testing.B) {
 			}
 			h.declare("apply.h1", `{"agents":{`+strings.Join(agents, ",")+`}}`)
 			h.waitInSync(time.Time{}, 0)
-			before := ticks()
-			<-time.After(20 * time.Second)
-			b.ReportMetric((ticks()-before)/20, unit)
+			b.ReportMetric(cpuUse(b, h.hive)[0], unit)
 		}
 	}
+}
+
+// cpuUse watches the programs for 20 s, and returns the CPU use of each in percent of a core.
+func cpuUse(b *testing.B, programs ...*program) []float64 {
+	const seconds = 20
+	use := make([]float64, len(programs))
+	addTicks := func(sign float64) { // hundredths of a second
+		for i, p := range programs {
+			for _, field := range strings.Fields(readLines(b, fmt.Sprintf("/proc/%d/stat", p.cmd.Process.Pid))[0])[13:15] {
+				n, _ := strconv.ParseFloat(field, 64)
+				use[i] += sign * n / seconds
+			}
+		}
+	}
+	addTicks(-1)
+	<-time.After(seconds * time.Second)
+	addTicks(1)
+	return use
 }

@@ -60,6 +60,30 @@ func BenchmarkServer(b *testing.B) {
 	}
 }
 
+// BenchmarkIdle measures what a node and a hive with one agent cost while nothing changes. On three
+// nodes, the metrics are the means of the nodes.
+func BenchmarkIdle(b *testing.B) {
+	for _, size := range []int{1, 3} {
+		b.Run(fmt.Sprint("nodes=", size), func(b *testing.B) {
+			c := startServerCluster(b, size)
+			hive, nc := c.startHive("h1", "--token", c.asAdmin("user", "add", "hive:h1")), c.connect(c.login("operator"))
+			createAgent(b, nc, "h1", "a", `{"command":["sleep","3600"]}`)
+			waitHive(b, nc, "h1", isInSync)
+			<-time.After(10 * time.Second) // the work of starting has ended
+			for b.Loop() {
+				use, sum := cpuUse(b, append([]*program{hive}, c.nodes...)...), 0.0
+				for _, node := range use[1:] {
+					sum += node
+				}
+				b.ReportMetric(use[0], "hive-%core")
+				b.ReportMetric(sum/float64(size), "node-%core")
+			}
+			b.ReportMetric(peakMemory(hive), "hive-MB")
+			b.ReportMetric(peakMemory(c.nodes...), "node-MB")
+		})
+	}
+}
+
 var baseline = flag.String("baseline", "", "the muster binary with which BenchmarkServerBuilds compares this build")
 
 // BenchmarkServerBuilds compares this build of `muster server` with another.
