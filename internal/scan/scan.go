@@ -1,5 +1,5 @@
-// Package scan reads consecutive messages of a stream with one request for each, and so without a
-// JetStream consumer. It keeps several requests in flight. Its only entry point is [Read].
+// Package scan reads consecutive messages of a stream. [Read] sends one request for each, several at
+// a time, and so needs no JetStream consumer. [Pull] is for users that may create one.
 package scan
 
 import (
