@@ -14,6 +14,7 @@ func actAsCustomFunction(t *testing.T, nc *nats.Conn) {
 	t.Helper()
 	mustRequest(t, nc, "muster.registry.report.demo", `{"replica":"r1","version":"1.0.0","new":true,"stopped":true}`).mustSucceed(t)
 	mustRequest(t, nc, "muster.registry.events.demo.rack", `{"after":{}}`).mustSucceed(t)
+	mustRequest(t, nc, "muster.registry.events.demo.demo", `{"timers_after":0}`).mustSucceed(t)
 }
 
 // useRegistry lists and removes the function of actAsCustomFunction.

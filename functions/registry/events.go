@@ -35,6 +35,9 @@ func bucketOf(kind string) spec.BucketSpec {
 }
 
 func (r *registry) events(ctx context.Context, req *runtime.Request[custom.EventQuery]) (any, error) {
+	if after := req.Body.TimersAfter; after != nil {
+		return r.timers(ctx, req.IDs[0], *after) // not the kind, which a grant may let name another function
+	}
 	kind, now := req.IDs[1], r.now().UTC()
 	if err := custom.CheckKind(kind); err != nil {
 		return nil, wire.Invalid("kind", "%v", err)

@@ -6,11 +6,12 @@
 //   - Every replica of a custom function sends a report every few seconds. The first one makes the
 //     registry create the function's storage. The latest ones are its status.
 //   - A custom function reads the events that it reacts to from the registry.
+//   - A replica that has many timers to load gets their due times from the registry.
 //
 // The registry also lists, shows, replays and discards the dead letters of all functions for operators.
 //
 // While no replica of the registry runs, custom functions keep serving requests, but their reactions
-// wait, and a new function cannot start.
+// wait, their timers load slowly, and a new function cannot start.
 package registry
 
 import (
@@ -65,7 +66,7 @@ func New(deps Deps) runtime.Function {
 				Codes: []wire.Code{wire.Contended, wire.CorruptRecord},
 			}, r.report),
 			runtime.NewOp[custom.EventQuery, custom.EventPage](runtime.Op{
-				Name: custom.OpEvents, Description: "read events for a custom function's reaction", IDs: []string{"function", "kind"}, Private: true,
+				Name: custom.OpEvents, Description: "read events for a custom function's reaction, or its timers", IDs: []string{"function", "kind"}, Private: true,
 			}, r.events),
 		}, r.deadLetterOps()...),
 	}

@@ -68,6 +68,9 @@ type Cursor struct {
 // EventQuery requests the events that follow a cursor.
 type EventQuery struct {
 	After *Cursor `json:"after,omitempty"` // nil requests no events, and a cursor at the end
+	// TimersAfter requests a [TimerPage] of the sender's own timers after this revision, instead of
+	// events. It is not an op of its own, because released users and accounts could not send that.
+	TimersAfter *uint64 `json:"timers_after,omitempty"`
 }
 
 // EventPage holds consecutive events.
@@ -77,6 +80,8 @@ type EventPage struct {
 	More   bool    `json:"more"` // further events may be waiting
 	// Gap means that the stream discarded events before the reader had seen them.
 	Gap bool `json:"gap"`
+	// Timers is the only field that is set in the reply to [EventQuery.TimersAfter].
+	Timers TimerPage `json:"timers,omitzero"`
 }
 
 // Event is one change of a record.

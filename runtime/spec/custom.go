@@ -60,11 +60,12 @@ func (g *grants) addCustomFunction(fn *Function) {
 }
 
 // addProvisioning grants creating the streams and consumers of custom functions, and reading events
-// for them. A wildcard cannot match part of a stream's name.
+// and timers for them. A wildcard cannot match part of a stream's name.
 func (g *grants) addProvisioning() {
 	const stream = wire.StreamTriggers
 	g.publish(
 		wire.APIStreamInfo("*"), wire.APIStreamCreate("*"), wire.APIMessageGet("*"),
 		wire.APIConsumerCreate(stream, "*", wire.TriggersOf("*")), wire.APIConsumerDelete(stream, "*"),
+		wire.APIConsumerCreate("*", "*", wire.KeySubject("*", custom.TimerKeys)), wire.APIConsumerNext("*", "*"),
 	)
 }
