@@ -93,6 +93,8 @@ const (
 	pollInterval = 100 * time.Millisecond // between two checks whether the bucket has grown
 	idleRescan   = 5 * time.Second        // between two reads of a bucket that has not
 	readTimeout  = 5 * time.Second
+	// catchUpLag is how many revisions a follower must be behind to use its catchUp.
+	catchUpLag = 100
 )
 
 // follower reads the revisions of some keys of the bucket, in order.
@@ -100,6 +102,9 @@ type follower struct {
 	*host
 	filter string
 	wake   chan struct{} // signaled after this replica has written such a key
+	// catchUp is optional. It handles the first revisions after a given one by faster means, and returns
+	// the last of them, or 0. Only a read from the bucket's leader finds the end.
+	catchUp func(ctx context.Context, after uint64) uint64
 
 	after  uint64    // revisions up to this one have been handled
 	resets uint64    // how often the bucket had been recreated or truncated by then
@@ -130,6 +135,12 @@ func (f *follower) next(ctx context.Context) []wire.Revision {
 	if !f.failed && state.Last == f.last && time.Since(f.readAt) < idleRescan {
 		return nil
 	}
+	if f.catchUp != nil && state.Last > f.after+catchUpLag {
+		if last := f.catchUp(ctx, f.after); last > 0 {
+			f.after, f.readAt = last, time.Time{}
+			return nil
+		}
+	}
 	readCtx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	read := func(ctx context.Context, after uint64) (wire.Revision, error) {
@@ -139,7 +150,8 @@ func (f *follower) next(ctx context.Context) []wire.Revision {
 	f.failed = err != nil // the readiness checks report an outage of the bucket
 	f.last, f.readAt, f.atEnd = state.Last, time.Now(), !f.failed
 	if len(revisions) > 0 {
-		f.readAt, f.atEnd = time.Time{}, revisions[len(revisions)-1].Revision >= state.Last
+		// Without a successful poll, state.Last is not the end of the bucket.
+		f.readAt, f.atEnd = time.Time{}, state.Err == nil && revisions[len(revisions)-1].Revision >= state.Last
 	}
 	return revisions
 }

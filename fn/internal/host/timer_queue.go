@@ -54,9 +54,6 @@ func (q *timerQueue) popDue(now time.Time, limit time.Duration) (*waiting, time.
 	return w, 0
 }
 
-// ceilMilli returns t as Unix time in milliseconds, rounded up so that no timer is early.
-func ceilMilli(t time.Time) int64 { return t.Add(time.Millisecond - 1).UnixMilli() }
-
 // timerHeap implements [heap.Interface].
 type timerHeap []*waiting
 

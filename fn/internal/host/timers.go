@@ -10,6 +10,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/fn/internal/core"
+	"muster/internal/custom"
 	"muster/runtime/backoff"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -21,19 +22,20 @@ import (
 // to the record (timer_fire.go).
 
 const (
-	timerPrefix = "_timer."
 	// markerTTL is how long other replicas have to notice that a timer is gone.
 	markerTTL = time.Minute
 	// standbyDelay is how long the other replicas leave a due timer to the preferred writer.
 	standbyDelay = 30 * time.Second
 	maxFiring    = 128 // records whose timers fire concurrently
+	// pageTimeout is how long a load stalls if the registry's consumer is on a server that has died.
+	pageTimeout = 2 * time.Second
 )
 
-func timerKey(key, name string) string { return timerPrefix + key + "." + name }
+func timerKey(key, name string) string { return custom.TimerPrefix + key + "." + name }
 
 // splitTimerKey reverses timerKey.
 func splitTimerKey(bucketKey string) (key, name string) {
-	key, name, _ = strings.Cut(strings.TrimPrefix(bucketKey, timerPrefix), ".")
+	key, name, _ = strings.Cut(strings.TrimPrefix(bucketKey, custom.TimerPrefix), ".")
 	return key, name
 }
 
@@ -54,6 +56,10 @@ type timers struct {
 	written chan struct{} // this replica may have written a timer
 	changed chan struct{} // the queue has changed, or a record has finished firing
 	loaded  atomic.Bool   // the queue has caught up with the bucket since this replica started
+
+	// Only loadPage uses these fields.
+	pageFailures int       // consecutive requests to the registry that got no timers
+	nextPage     time.Time // no request is sent before this time
 
 	mu    sync.Mutex
 	queue timerQueue
@@ -79,23 +85,50 @@ func (t *timers) count() int {
 
 // follow keeps the queue up to date with the bucket until ctx ends.
 func (t *timers) follow(ctx context.Context) {
-	f := follower{host: t.host, filter: timerPrefix + "*.*", wake: t.written}
+	f := follower{host: t.host, filter: custom.TimerKeys, wake: t.written, catchUp: t.loadPage}
 	for ctx.Err() == nil {
 		for _, r := range f.next(ctx) {
-			var timer core.Timer
-			_ = json.Unmarshal(r.Value, &timer) // an unreadable timer is due, and fire reports it
-			t.mu.Lock()
-			if r.Marker {
-				t.queue.remove(r.Key)
-			} else {
-				t.queue.put(&waiting{key: strings.Clone(r.Key), due: ceilMilli(timer.Due)})
-			}
-			t.mu.Unlock()
+			r.Key = strings.Clone(r.Key)
+			t.update(custom.TimerChangeOf(r))
 			f.after = r.Revision
-			signal(t.changed)
 		}
 		if f.atEnd {
 			t.loaded.Store(true)
+			f.catchUp = nil // from now on, a slow registry must not delay a timer
+		}
+	}
+}
+
+// loadPage has the registry read the timers that follow a revision, and returns the last revision
+// that it got. It returns 0 if it got none, for any reason: the registry may be down, or too old.
+func (t *timers) loadPage(ctx context.Context, after uint64) uint64 {
+	if time.Now().Before(t.nextPage) {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+	defer cancel()
+	var reply custom.EventPage
+	err := t.askRegistry(ctx, custom.EventsSubject(t.def.Name, t.def.Name), custom.EventQuery{TimersAfter: &after}, &reply)
+	if err != nil || reply.Timers.Last <= after {
+		t.log.Debug("the registry has sent no timers", "after", after, "cause", err)
+		t.nextPage = time.Now().Add(backoff.After(t.pageFailures, 250*time.Millisecond, 30*time.Second))
+		t.pageFailures++
+		return 0
+	}
+	t.pageFailures = 0
+	t.update(reply.Timers.Changes...)
+	return reply.Timers.Last
+}
+
+func (t *timers) update(changes ...custom.TimerChange) {
+	defer signal(t.changed)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range changes {
+		if c.Removed {
+			t.queue.remove(c.Key)
+		} else {
+			t.queue.put(&waiting{key: c.Key, due: c.Due})
 		}
 	}
 }
@@ -174,7 +207,7 @@ func (t *timers) retryLater(w *waiting) {
 	if w.failures == 0 {
 		w.failingFrom = now.Unix()
 	}
-	w.due, w.failures = ceilMilli(now.Add(backoff.After(w.failures, 250*time.Millisecond, 30*time.Second))), w.failures+1
+	w.due, w.failures = custom.CeilMilli(now.Add(backoff.After(w.failures, 250*time.Millisecond, 30*time.Second))), w.failures+1
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.queue.byKey[w.key] == nil {
