@@ -135,9 +135,18 @@ func BenchmarkCounter(b *testing.B) {
 	}
 }
 
+// timersOf returns the number of timers that a replica of the function bank knows.
+func timersOf(p *program) int {
+	_, metrics := p.get("/metrics")
+	_, rest, _ := strings.Cut(metrics, "\nmuster_timers{function=\"bank\"} ")
+	var n float64
+	_, _ = fmt.Sscan(rest, &n) // 0 if it is missing
+	return int(n)
+}
+
 // BenchmarkTimers sets 100,000 timers (or TIMERS) on three nodes of muster server. It then measures
-// how late further timers are, up to the arrival of their events, and the peak memory of the replica
-// that set them and of one that starts afterwards.
+// how late further timers are, up to the arrival of their events, the median time until each of five
+// new replicas is ready, and the peak memory of any replica.
 func BenchmarkTimers(b *testing.B) {
 	waiting := 100_000
 	if n, err := strconv.Atoi(os.Getenv("TIMERS")); err == nil {
@@ -156,17 +165,7 @@ func BenchmarkTimers(b *testing.B) {
 		return nil
 	})
 	setRate := float64(waiting) / time.Since(began).Seconds()
-	waitLoaded := func(p *program) {
-		natstest.Eventually(b, time.Hour, "the replica has all timers", func() bool {
-			_, metrics := p.get("/metrics")
-			_, rest, _ := strings.Cut(metrics, "\nmuster_timers{function=\"bank\"} ")
-			var n float64
-			_, _ = fmt.Sscan(rest, &n) // 0 if it is missing
-			<-time.After(200 * time.Millisecond)
-			return int(n) >= waiting
-		})
-	}
-	waitLoaded(replica)
+	natstest.Eventually(b, time.Hour, "the replica has all timers", func() bool { return timersOf(replica) >= waiting })
 	var lateness []time.Duration
 	for round := 0; b.Loop(); round++ {
 		account := fmt.Sprint("probe", round)
@@ -185,11 +184,31 @@ func BenchmarkTimers(b *testing.B) {
 		}
 		lateness = append(lateness, time.Since(due))
 	}
-	began = time.Now()
-	fresh := startFunction(b, binary, "--context", user)
-	waitLoaded(fresh)
-	b.ReportMetric(time.Since(began).Seconds(), "s-to-load")
+	cpuSeconds := func(programs ...*program) (sum float64) {
+		for _, p := range programs {
+			cpu, _ := p.resourceUsage()
+			sum += cpu.Seconds()
+		}
+		return sum
+	}
+	var seconds, cpu []float64
+	peak := peakMemory(replica)
+	for range 5 {
+		began, cpuBefore := time.Now(), cpuSeconds(c.nodes...)
+		fresh := startFunction(b, binary, "--context", user)
+		seconds, cpu = append(seconds, time.Since(began).Seconds()), append(cpu, cpuSeconds(c.nodes...)-cpuBefore+cpuSeconds(fresh))
+		if n := timersOf(fresh); n < waiting {
+			b.Fatalf("a ready replica has %d of %d timers", n, waiting)
+		}
+		peak = max(peak, peakMemory(fresh))
+		fresh.signal(syscall.SIGTERM)
+		fresh.waitExit(startLimit)
+	}
+	b.Logf("seconds to load: %.2f; CPU seconds of the nodes and the replica: %.2f", seconds, cpu)
+	b.ReportMetric(slices.Sorted(slices.Values(seconds))[len(seconds)/2], "s-to-load")
+	b.ReportMetric(slices.Sorted(slices.Values(cpu))[len(cpu)/2], "cpu-s-to-load")
 	b.ReportMetric(setRate, "set/s")
 	b.ReportMetric(float64(slices.Max(lateness).Milliseconds()), "max-late-ms")
-	b.ReportMetric(peakMemory(replica, fresh), "peak-MB")
+	b.ReportMetric(peak, "peak-MB")
+	b.ReportMetric(peakMemory(c.nodes...), "node-peak-MB")
 }
