@@ -65,7 +65,7 @@ func Replace(file string, content []byte) error {
 }
 
 // Sync flushes dir's entries to disk, so that file creations, renames and removals in it survive a
-// power loss.
+// power loss. Given a file, it flushes the contents.
 func Sync(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -41,10 +42,14 @@ func startWithBucket(t *testing.T) (*nats.Conn, jetstream.JetStream) {
 	return nc, js
 }
 
+func storeOf(node *natstest.Node) Store { return Store{node.Store(), server.DEFAULT_GLOBAL_ACCOUNT} }
+
 // restored restores a backup into a new server, and returns the bucket there.
 func restored(t *testing.T, backup []byte) (*nats.Conn, jetstream.Stream) {
-	nc := natstest.Connect(t, natstest.StartOne(t).URL())
-	if err := must(Open(bytes.NewReader(backup))).Restore(t.Context(), nc, 1, 1<<30, nil, slog.New(slog.DiscardHandler)); err != nil {
+	node := natstest.StartOne(t)
+	nc := natstest.Connect(t, node.URL())
+	to := Target{Store: storeOf(node), Conn: nc, Replicas: 1, Storage: 1 << 30, Log: slog.New(slog.DiscardHandler)}
+	if err := must(Open(bytes.NewReader(backup))).Restore(t.Context(), to); err != nil {
 		t.Fatal(err)
 	}
 	return nc, must(must(jetstream.New(nc)).Stream(t.Context(), bucket))

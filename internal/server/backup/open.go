@@ -2,7 +2,8 @@ package backup
 
 import (
 	"bufio"
-	"compress/gzip"
+	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -10,7 +11,10 @@ import (
 	"hash"
 	"io"
 	"slices"
+	"sync"
 
+	jsonv2 "github.com/go-json-experiment/json"
+	"github.com/klauspost/compress/gzip"
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -66,16 +70,26 @@ var errNotBackup = errors.New("the file is not a backup from muster backup")
 type reader struct {
 	lines *bufio.Scanner
 	hash  hash.Hash // of the lines before the end record
+	stop  func()    // returns once the reader no longer uses its data
 }
 
-// newReader reads a backup's header, from the start of data.
+// readAhead is how much text a reader decompresses while its caller decodes the previous part.
+const readAhead = 1 << 20
+
+// newReader reads a backup's header, from the start of data. Stop the reader even after an error.
 func newReader(data io.Reader) (reader, Header, error) {
-	text, err := gzip.NewReader(data)
-	if err != nil {
-		return reader{}, Header{}, errNotBackup
-	}
-	r := reader{bufio.NewScanner(text), sha256.New()}
-	r.lines.Buffer(nil, maxLine)
+	in, out := io.Pipe()
+	var unzip sync.WaitGroup
+	unzip.Go(func() {
+		buffer := bufio.NewWriterSize(out, readAhead)
+		text, err := gzip.NewReader(bufio.NewReaderSize(data, 64<<10))
+		if err == nil {
+			_, err = buffer.ReadFrom(text)
+		}
+		out.CloseWithError(cmp.Or(buffer.Flush(), err))
+	})
+	r := reader{bufio.NewScanner(in), sha256.New(), func() { in.CloseWithError(nil); unzip.Wait() }}
+	r.lines.Buffer(make([]byte, 4*readAhead), maxLine)
 	switch first, err := r.next(); {
 	case err != nil || first.Header == nil || first.Header.ID == "":
 		return r, Header{}, errNotBackup
@@ -88,13 +102,14 @@ func newReader(data io.Reader) (reader, Header, error) {
 
 // IsBackup reports whether data begins like a backup.
 func IsBackup(data io.Reader) bool {
-	_, _, err := newReader(data)
+	r, _, err := newReader(data)
+	defer r.stop()
 	return !errors.Is(err, errNotBackup)
 }
 
 func (r reader) next() (rec record, err error) {
 	if r.lines.Scan() {
-		if err = json.Unmarshal(r.lines.Bytes(), &rec); !rec.End {
+		if err = decodeRecord(r.lines.Bytes(), &rec); !rec.End {
 			r.hash.Write(r.lines.Bytes())
 			r.hash.Write([]byte{'\n'})
 		} else if rec.Header != nil || rec.User != nil || rec.Stream != nil || rec.Message != nil || rec.LastSeq != nil || rec.Audit != nil {
@@ -109,9 +124,19 @@ func (r reader) next() (rec record, err error) {
 	return rec, err
 }
 
+// decodeRecord decodes messages with JSON v2, which is several times faster. The other records have
+// types that need the rules of v1, such as durations.
+func decodeRecord(line []byte, rec *record) error {
+	if bytes.HasPrefix(line, []byte(`{"message":`)) {
+		return jsonv2.Unmarshal(line, rec)
+	}
+	return json.Unmarshal(line, rec)
+}
+
 // Open reads a whole backup and checks it. data must stay open until Restore has returned.
 func Open(data io.ReadSeeker) (*File, error) {
 	r, header, err := newReader(data)
+	defer r.stop()
 	if err != nil {
 		return nil, err
 	}

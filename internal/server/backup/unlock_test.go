@@ -80,7 +80,8 @@ func TestWrite_NeverPutsSealedValuesInTheFirstFormat(t *testing.T) {
 		for _, first := range []int{formatClear, formatSealed} { // sealing begins during the first backup
 			var file bytes.Buffer
 			must(Write(t.Context(), io.MultiWriter(beginSealing, &file), nc, Cluster{}))
-			if _, header, _ := newReader(bytes.NewReader(file.Bytes())); header.Version != first {
+			r, header, _ := newReader(bytes.NewReader(file.Bytes()))
+			if r.stop(); header.Version != first {
 				t.Errorf("the backup begins with format %d, want %d", header.Version, first)
 			}
 			if f := must(Open(bytes.NewReader(file.Bytes()))); f.Version != formatSealed || f.sealedWith != "id" {

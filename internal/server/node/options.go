@@ -37,6 +37,9 @@ accounts {
 // tlsTimeout is long enough for thousands of clients that reconnect at once.
 const tlsTimeout = 10 * time.Second
 
+// tag returns the server tag with which a restore places streams on this node.
+func (n *Node) tag() string { return fmt.Sprint("node", n.Self+1) }
+
 // natsOptions returns the options of the node's NATS server.
 func (n *Node) natsOptions() (*server.Options, error) {
 	var conf strings.Builder
@@ -66,6 +69,7 @@ func (n *Node) natsOptions() (*server.Options, error) {
 	}
 	routeTLS.VerifyConnection = n.fenceIfStale
 	o.Cluster.Name = "muster"
+	o.Tags.Add(n.tag())
 	o.Cluster.Host, o.Cluster.Port, o.Cluster.Advertise = n.Listen.Host, n.Listen.route().Port, n.self().route().String()
 	o.Cluster.TLSConfig, o.Cluster.TLSTimeout = routeTLS, tlsTimeout.Seconds()
 	for _, a := range n.All {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"muster/internal/ctxtime"
 	"muster/internal/exit"
 	"muster/internal/server/audit"
+	"muster/internal/server/backup"
 	"muster/internal/server/enrol"
 	"muster/internal/server/role"
 	"muster/internal/server/users"
@@ -76,9 +79,17 @@ func chooseFounder(m Members, hellos []*hello) (founder int, err error) {
 // errSettingUp is not a fault, however long it lasts, because the setup may restore a large backup.
 var errSettingUp = errors.New("is setting up the cluster")
 
+// setupMemory is the soft memory limit during the setup. A restore passes through nats-server's block
+// buffers, which would otherwise wait for the garbage collector by the gigabyte.
+const setupMemory = 256 << 20
+
 // Join returns once the cluster is set up, and so may run its functions. That is immediate if the
 // store has been part of the cluster before.
 func (n *Node) Join(ctx context.Context) error {
+	if old := debug.SetMemoryLimit(-1); !n.store.manifest.Initialized && old == math.MaxInt64 { // GOMEMLIMIT is not set
+		debug.SetMemoryLimit(setupMemory)
+		defer debug.SetMemoryLimit(old)
+	}
 	loggedAt := time.Now()
 	for !n.store.manifest.Initialized {
 		err := n.trySetup(ctx)
@@ -204,8 +215,11 @@ func (n *Node) restore(ctx context.Context, canSeal bool) error {
 		n.Log.Warn("the backup is not authenticated", "detail", warning)
 	}
 	n.Restore.SealsClear = canSeal
-	err := n.Restore.Restore(ctx, n.insideConn, len(n.All), n.MaxFileStore, n.Streams, n.Log)
+	err := n.Restore.Restore(ctx, backup.Target{
+		Store: n.store.streams(), Conn: n.insideConn, Tag: n.tag(), Replicas: len(n.All), Storage: n.MaxFileStore, Settings: n.Streams, Log: n.Log,
+	})
 	if err == nil {
+		n.Log.Info("restoring the audit, and preparing the records")
 		e := audit.Entry{Time: time.Now().UTC(), Action: "backup.restore", Target: n.Restore.ID, Result: audit.OK}
 		if !n.Restore.Authenticated {
 			e.Result += ", not authenticated"

@@ -14,7 +14,9 @@ import (
 	"syscall"
 
 	"muster/internal/exit"
+	"muster/internal/server/backup"
 	"muster/internal/server/pki"
+	"muster/internal/server/role"
 	"muster/runtime/disk"
 )
 
@@ -73,6 +75,11 @@ type store struct {
 
 func (s *store) path(name string) string { return filepath.Join(s.dir, name) }
 
+// streams locates the functions' streams.
+func (s *store) streams() backup.Store {
+	return backup.Store{Dir: s.path(dataDir), Account: role.AccountInside}
+}
+
 // openStore locks and prepares the store. If the configuration does not fit the store, it changes
 // nothing, and does not even create the directory.
 func openStore(c Config) (*store, error) {
@@ -93,7 +100,7 @@ func openStore(c Config) (*store, error) {
 		err = os.RemoveAll(s.path(dataDir))
 	}
 	if err == nil && !s.manifest.Initialized {
-		err = disk.Replace(s.path(secretFile), s.secret.Text())
+		err = errors.Join(s.streams().RemoveUnfinished(), disk.Replace(s.path(secretFile), s.secret.Text()))
 	}
 	if err == nil {
 		err = s.saveManifest()
