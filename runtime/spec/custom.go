@@ -67,5 +67,8 @@ func (g *grants) addProvisioning() {
 		wire.APIStreamInfo("*"), wire.APIStreamCreate("*"), wire.APIMessageGet("*"),
 		wire.APIConsumerCreate(stream, "*", wire.TriggersOf("*")), wire.APIConsumerDelete(stream, "*"),
 		wire.APIConsumerCreate("*", "*", wire.KeySubject("*", custom.TimerKeys)), wire.APIConsumerNext("*", "*"),
+		// The registry acknowledges no timer. Without this grant, allow_responses makes the server track
+		// the reply subject of each one, at a cost that is quadratic in their number.
+		wire.AckSubjects("*", "*"),
 	)
 }
