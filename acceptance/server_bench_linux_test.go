@@ -84,7 +84,7 @@ func BenchmarkIdle(b *testing.B) {
 	}
 }
 
-var baseline = flag.String("baseline", "", "the muster binary with which BenchmarkServerBuilds compares this build")
+var baseline = flag.String("baseline", "", "the muster binary with which BenchmarkServerBuilds compares this build, and that BenchmarkRestore measures")
 
 // BenchmarkServerBuilds compares this build of `muster server` with another.
 // The two take turns to go first. The metrics are the median ratios of requests per second within a round.
