@@ -218,7 +218,9 @@ func TestReleased_FunctionTimers(t *testing.T) {
 			return client.Call[banktest.Account](client.WithRequestID(ctx, id), f.nc, "bank", "transfer", "a", json.RawMessage(body))
 		})
 	}
-	transfer("later", 1000, time.Hour)
+	for i := range 60 { // enough revisions for a current replica to ask the registry for its timers
+		transfer(fmt.Sprint("later", i), 1000, time.Hour)
+	}
 	for i, step := range []struct {
 		node     *serverCluster
 		function string
