@@ -47,8 +47,8 @@ func (f *File) Restore(ctx context.Context, to Target) error {
 	if err := f.stage(ctx, to.staging(), configs, to.Log); err != nil {
 		return err
 	}
-	// Each stream is created on one server, and then replicated, because the others copy its
-	// messages only when they join an existing group.
+	// Each stream is created on the server that has its files, and then replicated, because the
+	// others copy its messages only when they join an existing group.
 	to.Log.Info("creating the streams")
 	for i, config := range configs {
 		if err := to.adopt(ctx, js, config, f.streams[i].state.LastSeq); err != nil {
