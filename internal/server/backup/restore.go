@@ -126,7 +126,7 @@ func (t Target) adopt(ctx context.Context, js jetstream.JetStream, config jetstr
 	if t.Replicas > 1 {
 		config.Placement = &jetstream.Placement{Tags: []string{t.Tag}}
 	}
-	stream, err := js.CreateStream(ctx, config)
+	stream, err := place(ctx, js.CreateStream, config)
 	if err != nil {
 		return err
 	} else if got := stream.CachedInfo().State.LastSeq; got < lastSeq {
@@ -135,11 +135,23 @@ func (t Target) adopt(ctx context.Context, js jetstream.JetStream, config jetstr
 	return nil
 }
 
+// place creates or updates a stream, and retries while the cluster has no server for it. A restarted
+// server counts as offline until its next status report, which may take 10 s.
+func place(ctx context.Context, apply func(context.Context, jetstream.StreamConfig) (jetstream.Stream, error), config jetstream.StreamConfig) (jetstream.Stream, error) {
+	noPeers := &jetstream.APIError{ErrorCode: jetstream.ErrorCode(server.JSClusterNoPeersErrF)}
+	for deadline := time.Now().Add(30 * time.Second); ; {
+		stream, err := apply(ctx, config)
+		if !errors.Is(err, noPeers) || time.Now().After(deadline) || !ctxtime.Sleep(ctx, 100*time.Millisecond) {
+			return stream, err
+		}
+	}
+}
+
 // replicate adds replicas to streams that have one, and waits until they have caught up.
 func replicate(ctx context.Context, js jetstream.JetStream, configs []jetstream.StreamConfig, replicas int) error {
 	for _, config := range configs {
 		config.Replicas = replicas
-		if _, err := js.UpdateStream(ctx, config); err != nil {
+		if _, err := place(ctx, js.UpdateStream, config); err != nil {
 			return fmt.Errorf("replicate stream %s: %w", config.Name, err)
 		}
 	}
