@@ -32,6 +32,7 @@ import (
 //go:embed internal/resend/*[^t].go
 //go:embed internal/reserve/*[^t].go
 //go:embed internal/scan/*[^t].go
+//go:embed internal/steer/*[^t].go
 //go:embed internal/textfile/*[^t].go
 //go:embed internal/written/*[^t].go
 //go:embed runtime/*[^t].go runtime/*[^s]t.go
