@@ -11,7 +11,7 @@
 // A write with several entries always needs a batch. On a single server a batch takes about 2 ms
 // whatever its size, so such writes are always combined, and writes with one entry never are. On a
 // replicated bucket a batch shares one replication round and one fsync per server, so all writes are
-// combined, unless conflicts are frequent: one conflict fails the whole batch.
+// combined. One conflict fails the whole batch, so batches shrink as conflicts become frequent.
 package pacer
 
 import (
@@ -44,10 +44,7 @@ const (
 	conflictMemory = 512 // number of recent writes over which the conflict rate is averaged
 	// maxBatchConflicts is the expected number of conflicts per batch above which failed batches cost
 	// more than successful ones save.
-	maxBatchConflicts = 0.7
-	// typicalBatch is the smallest batch size assumed for that estimate. Without it, every brief dip
-	// in the load would start a batch.
-	typicalBatch = 32
+	maxBatchConflicts = 0.45
 )
 
 // Write is one atomic write, of one or more entries (keys).
@@ -103,14 +100,10 @@ type Queue[T any] struct {
 // Add queues a write. It reports whether the write has to wait because the server is overloaded.
 func (q *Queue[T]) Add(w Write[T]) (throttled bool) {
 	ahead := q.inFlight + len(q.single) + len(q.combined)
-	combine := w.Entries > 1
-	if q.Replicated {
-		combine = q.conflictRate*float64(max(ahead, typicalBatch)) < maxBatchConflicts
-	}
 	switch {
 	case w.Urgent:
 		q.single = slices.Insert(q.single, 0, w)
-	case combine && !w.Alone:
+	case (q.Replicated || w.Entries > 1) && !w.Alone:
 		q.combined = append(q.combined, w)
 	default:
 		q.single = append(q.single, w)
@@ -149,12 +142,15 @@ func (q *Queue[T]) Next(now time.Time) (f Flight[T], ok bool) {
 	case len(q.single) > 0 && (!batchDue || q.single[0].Urgent || q.single[0].Queued.Before(q.combined[0].Queued)):
 		f.Writes = take(&q.single, 1)
 	case batchDue:
-		f.Writes = take(&q.combined, batchLength(q.combined[:min(free, len(q.combined))]))
+		n := batchLength(q.combined[:min(free, len(q.combined))])
 		if f.local = !q.Replicated; f.local {
 			q.localBatches++
-		} else if f.holds = q.inFlight+len(f.Writes) >= maxUnbatched; f.holds {
+		} else if safe := max(int(maxBatchConflicts/max(q.conflictRate, 1e-6)), 1); safe < n {
+			n, q.holdUntil = safe, now // the rest follows at once, in further small batches
+		} else if f.holds = q.inFlight+n >= maxUnbatched; f.holds {
 			q.holdUntil, q.holdFor = now.Add(maxHold), math.MaxInt
 		}
+		f.Writes = take(&q.combined, n)
 	default:
 		return f, false
 	}

@@ -76,7 +76,7 @@ func TestQueue_ClusterSendsTwoWritesSinglyAndThenOneBatchAtATime(t *testing.T) {
 	wantSizes(t, &q, now.Add(maxHold), 3) // the previous batch may be lost
 }
 
-func TestQueue_FrequentConflictsSuspendBatching(t *testing.T) {
+func TestQueue_FrequentConflictsShrinkBatches(t *testing.T) {
 	q := Queue[int]{Replicated: true}
 	write := func(n int, outcome func(i int) Outcome) {
 		for i := range n {
@@ -85,13 +85,13 @@ func TestQueue_FrequentConflictsSuspendBatching(t *testing.T) {
 		}
 	}
 	write(1000, func(i int) Outcome { return map[bool]Outcome{true: Conflict, false: Stored}[i%20 == 0] })
-	add(&q, 4, 1, start)
-	for _, f := range wantSizes(t, &q, start, 1, 1, 1, 1) {
+	add(&q, 16, 1, start)
+	for _, f := range wantSizes(t, &q, start, 10, 6) {
 		q.Done(f, Stored, start)
 	}
 	write(2000, func(int) Outcome { return Stored })
-	add(&q, 4, 1, start)
-	wantSizes(t, &q, start, 4)
+	add(&q, 16, 1, start)
+	wantSizes(t, &q, start, 16)
 }
 
 // A simulated server stores one write at a time, behind a network with the given round-trip time. The
