@@ -179,7 +179,8 @@ func TestOpen_RefusesDamage(t *testing.T) {
 	}
 	for old, replacement := range map[string]string{
 		`"version":1`: `"version":3`, `{"end":true}`: ``, `{"last_seq":3}`: `{"last_seq":1}`, `"seq":2`: `"seq":2,"hdrs":"eA=="`, `KV_muster_test`: `OTHER`,
-		"true}\n": "true}\n{}\n",
+		"true}\n": "true}\n{}\n", `muster_test`: `muster_/../../x`, `"last_seq":3`: `"last_seq":9223372036854775811`, `"subject":"`: `"subject":". `,
+		`{"end"`: `{"stream":{"name":"KV_muster_test"}}` + "\n" + `{"last_seq":0}` + "\n" + `{"end"`,
 	} {
 		if _, err := Open(bytes.NewReader(compressed(strings.Replace(example, old, replacement, 1)))); err == nil {
 			t.Errorf("%q in place of %q is accepted", replacement, old)
@@ -195,7 +196,7 @@ func FuzzOpen(f *testing.F) {
 			return
 		}
 		for _, s := range file.streams {
-			if s.state.Msgs > 0 && s.state.Msgs-1 > s.state.LastSeq-s.state.FirstSeq {
+			if s.state.Msgs > s.state.LastSeq {
 				t.Errorf("inconsistent state %+v", s.state)
 			}
 		}

@@ -10,7 +10,9 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"math"
 	"slices"
+	"strings"
 	"sync"
 
 	jsonv2 "github.com/go-json-experiment/json"
@@ -50,7 +52,7 @@ func (f *File) RestoredUsers() []users.User {
 	return slices.DeleteFunc(slices.Clone(f.Users), func(u users.User) bool { return u.Token == "" || f.Pin == "" })
 }
 
-// streamIndex holds what a restore must know about a stream before it sends the first message.
+// streamIndex holds what a restore must know about a stream before it writes the first message.
 type streamIndex struct {
 	config jetstream.StreamConfig
 	state  server.StreamState
@@ -153,17 +155,15 @@ func Open(data io.ReadSeeker) (*File, error) {
 			f.Users = append(f.Users, *rec.User)
 		case stream == nil && rec.Audit != nil:
 			f.Audit = append(f.Audit, *rec.Audit)
-		case stream == nil && rec.Stream != nil && isMusters(rec.Stream.Name):
+		case stream == nil && rec.Stream != nil && f.acceptsStream(rec.Stream.Name):
 			stream = &streamIndex{config: *rec.Stream, keepFrom: map[string]uint64{}}
-		case stream != nil && rec.Message != nil && rec.Message.Seq > stream.state.LastSeq:
+		case stream != nil && rec.Message != nil && rec.Message.Seq > stream.state.LastSeq && rec.Message.Seq < maxSeq:
 			f.indexSecret(rec.Message)
 			if err := stream.add(rec.Message); err != nil {
 				return nil, fmt.Errorf("message %d of stream %s: %w", rec.Message.Seq, stream.config.Name, err)
 			}
-		case stream != nil && rec.LastSeq != nil && *rec.LastSeq >= stream.state.LastSeq:
-			if stream.state.LastSeq = *rec.LastSeq; stream.state.Msgs == 0 && *rec.LastSeq > 0 {
-				stream.state.FirstSeq = *rec.LastSeq + 1
-			}
+		case stream != nil && rec.LastSeq != nil && *rec.LastSeq >= stream.state.LastSeq && *rec.LastSeq < maxSeq:
+			stream.state.LastSeq = *rec.LastSeq
 			f.streams, stream = append(f.streams, stream), nil
 		case stream == nil && rec.End:
 			if r.lines.Scan() { // reading to the end also verifies gzip's checksum
@@ -179,7 +179,16 @@ func Open(data io.ReadSeeker) (*File, error) {
 	}
 }
 
+// acceptsStream reports whether name may be the backup's next stream. It becomes a directory's name.
+func (f *File) acceptsStream(name string) bool {
+	isRepeat := slices.ContainsFunc(f.streams, func(s *streamIndex) bool { return s.config.Name == name })
+	return isMusters(name) && len(name) <= server.JSMaxNameLen && !strings.ContainsAny(name, "./\\*> \t\r\n\x00") && !isRepeat
+}
+
 func (s *streamIndex) add(m *message) error {
+	if len(m.Subject) > math.MaxUint16 || !server.IsValidSubject(m.Subject) {
+		return errors.New("its subject is not valid")
+	}
 	size := len(m.Header) + len(m.Data)
 	if size > maxMessage {
 		return fmt.Errorf("it has %d bytes, and muster server stores at most %d", size, maxMessage)
@@ -190,9 +199,6 @@ func (s *streamIndex) add(m *message) error {
 	}
 	if s.config.MaxMsgsPerSubject == 1 || s.config.AllowRollup && header.Get(jetstream.MsgRollup) == jetstream.MsgRollupSubject {
 		s.keepFrom[m.Subject] = m.Seq
-	}
-	if s.state.Msgs == 0 {
-		s.state.FirstSeq = m.Seq
 	}
 	s.state.Msgs, s.state.Bytes, s.state.LastSeq = s.state.Msgs+1, s.state.Bytes+uint64(storedSize(m)), m.Seq
 	return nil

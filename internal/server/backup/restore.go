@@ -44,7 +44,7 @@ func (f *File) Restore(ctx context.Context, to Target) error {
 	}
 	configs := f.configs(to.Settings)
 	defer to.removeStaging() //nolint:errcheck // it holds data only after a failure, and the next start removes that
-	if err := f.stage(ctx, to.staging(), configs, to.Log); err != nil {
+	if err := f.stage(ctx, to.staging(), to.Log); err != nil {
 		return err
 	}
 	// Each stream is created on the server that has its files, and then replicated, because the

@@ -3,30 +3,24 @@ package backup
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"math"
 	"os"
+	"path/filepath"
+	"strconv"
 	"strings"
+	"time"
 
-	"github.com/klauspost/compress/s2"
-	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats-server/v2/server/archive"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/custom"
 	"muster/wire"
 )
 
-// This file converts a backup to nats-server's files. A node's own server would sync each message,
-// which is ten times slower. The files are therefore written by a temporary server that syncs nothing,
-// has no listener, and shares no file with the node's.
-
-// stage writes the backup's streams to a new store, with the given configurations.
-func (f *File) stage(ctx context.Context, to Store, configs []jetstream.StreamConfig, log *slog.Logger) error {
+// stage writes the blocks of each of the backup's streams to a directory of its name, inside dir.
+func (f *File) stage(ctx context.Context, dir string, log *slog.Logger) error {
 	if _, err := f.data.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
@@ -35,23 +29,12 @@ func (f *File) stage(ctx context.Context, to Store, configs []jetstream.StreamCo
 	if err != nil {
 		return err
 	}
-	if err := os.Mkdir(to.Dir, 0o700); err != nil {
+	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	srv, err := server.NewServer(&server.Options{DontListen: true, NoSigs: true, NoLog: true})
-	if err != nil {
-		return fmt.Errorf("create a temporary NATS server: %w", err)
-	}
-	srv.Start()
-	defer srv.WaitForShutdown()
-	defer srv.Shutdown()
-	// The caller has checked that the backup fits.
-	if err := srv.EnableJetStream(&server.JetStreamConfig{StoreDir: to.Dir, MaxStore: math.MaxInt64, MaxMemory: 1}); err != nil {
-		return fmt.Errorf("start a temporary NATS server: %w", err)
-	}
-	for i, s := range f.streams {
+	for _, s := range f.streams {
 		log.Info("restoring a stream", "stream", s.config.Name, "messages", s.state.Msgs)
-		if err := s.stage(ctx, srv.GlobalAccount(), configs[i], r, f.reseal); err != nil {
+		if err := s.stage(ctx, filepath.Join(dir, s.config.Name), r, f.reseal); err != nil {
 			return fmt.Errorf("restore stream %s: %w", s.config.Name, err)
 		}
 	}
@@ -64,64 +47,42 @@ func (f *File) stage(ctx context.Context, to Store, configs []jetstream.StreamCo
 	return nil
 }
 
-// stage stores the reader's next stream in an account.
-func (s *streamIndex) stage(ctx context.Context, account *server.Account, config jetstream.StreamConfig, r reader, edit func(*message)) error {
-	config.Sources, config.Mirror, config.RePublish = nil, nil, nil // the staged streams must not feed each other
-	var serverConfig server.StreamConfig
-	text, err := json.Marshal(config)
-	if err == nil {
-		err = json.Unmarshal(text, &serverConfig)
-	}
-	if err != nil {
-		return err
-	}
-	in, out := io.Pipe()
-	defer context.AfterFunc(ctx, func() { out.CloseWithError(ctx.Err()) })()
-	written := make(chan struct{})
-	go func() {
-		defer close(written)
-		framer := s2.NewWriter(out, s2.WriterUncompressed(), s2.WriterConcurrency(1))
-		out.CloseWithError(errors.Join(s.writeSnapshot(archive.NewWriter(framer), r, edit), framer.Close()))
-	}()
-	_, err = account.RestoreStreamV2(&serverConfig, in)
-	in.CloseWithError(err)
-	<-written
-	return err
-}
-
-// writeSnapshot converts the reader's next stream to nats-server's snapshot format: the stream's
-// state, its messages, and an empty entry.
-func (s *streamIndex) writeSnapshot(w *archive.Writer, r reader, edit func(*message)) error {
-	write := func(h archive.Header, header, data []byte) error {
-		h.HeaderSize, h.PayloadSize = int64(len(header)), int64(len(data))
-		if err := w.WriteHeader(&h); err != nil {
-			return err
-		}
-		if _, err := w.Write(header); err != nil {
-			return err
-		}
-		_, err := w.Write(data)
-		return err
-	}
-	state, err := json.Marshal(s.state)
-	if err == nil {
-		err = write(archive.Header{Name: "state.json"}, nil, state)
-	}
+// stage writes the blocks of the reader's next stream to a new directory.
+func (s *streamIndex) stage(ctx context.Context, dir string, r reader, edit func(*message)) error {
+	w, now := blockWriter{dir: dir, stream: s.config.Name}, time.Now()
+	err := os.Mkdir(dir, 0o700)
 	for err == nil {
 		var rec record
 		rec, err = r.next()
 		switch m := rec.Message; {
 		case err != nil:
+		case ctx.Err() != nil:
+			return ctx.Err()
 		case rec.LastSeq != nil:
-			return errors.Join(write(archive.Header{}, nil, nil), w.Flush())
-		case m != nil && m.Seq >= s.keepFrom[m.Subject]:
+			return w.close(s.state.LastSeq, now)
+		case m != nil && m.Seq >= s.keepFrom[m.Subject] && !hasExpired(m, now):
 			if edit(m); custom.IsEventStream(s.config.Name) {
 				m.Header = withoutSourceIdentity(m.Header)
 			}
-			err = write(archive.Header{Name: m.Subject, Sequence: m.Seq, Timestamp: m.Time.UnixNano()}, m.Header, m.Data)
+			err = w.add(m)
 		}
 	}
 	return err
+}
+
+// hasExpired reports whether a message's own TTL has passed. The server would remove such messages
+// too, but with a sync for each.
+func hasExpired(m *message, now time.Time) bool {
+	if !bytes.Contains(m.Header, []byte(jetstream.MsgTTLHeader)) {
+		return false
+	}
+	header, _ := decodeHeader(m.Header) // Open has checked it
+	text := header.Get(jetstream.MsgTTLHeader)
+	if _, err := strconv.Atoi(text); err == nil {
+		text += "s"
+	}
+	ttl, _ := time.ParseDuration(text) // 0 for "never"
+	return ttl > 0 && now.After(m.Time.Add(ttl))
 }
 
 // withoutSourceIdentity removes the identity of an event's bucket from its header. A restored

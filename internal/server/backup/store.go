@@ -25,17 +25,14 @@ func (s Store) streamsDir() string {
 	return filepath.Join(s.Dir, server.JetStreamStoreDir, s.Account, "streams")
 }
 
-// staging returns the store that [File.stage] writes. It is inside s, so that moving a stream copies nothing.
-func (s Store) staging() Store {
-	return Store{filepath.Join(s.Dir, "restore"), server.DEFAULT_GLOBAL_ACCOUNT}
-}
+// staging returns the directory that [File.stage] writes. It is inside s, so that moving a stream copies nothing.
+func (s Store) staging() string { return filepath.Join(s.Dir, "restore") }
 
-func (s Store) removeStaging() error { return os.RemoveAll(s.staging().Dir) }
+func (s Store) removeStaging() error { return os.RemoveAll(s.staging()) }
 
 // moveStaged moves the messages of a staged stream into s, and syncs them. The server learns of them
 // only afterwards, so a power cut cannot damage a stream that it knows.
 func (s Store) moveStaged(ctx context.Context, stream string) error {
-	const messagesDir = "msgs"
 	dir := filepath.Join(s.streamsDir(), stream)
 	for _, err := os.Stat(dir); err == nil; _, err = os.Stat(dir) {
 		if !ctxtime.Sleep(ctx, 100*time.Millisecond) {
@@ -45,7 +42,7 @@ func (s Store) moveStaged(ctx context.Context, stream string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if err := os.Rename(filepath.Join(s.staging().streamsDir(), stream, messagesDir), filepath.Join(dir, messagesDir)); err != nil {
+	if err := os.Rename(filepath.Join(s.staging(), stream), filepath.Join(dir, "msgs")); err != nil {
 		return err
 	}
 	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
