@@ -100,7 +100,7 @@ func BenchmarkFleet(b *testing.B) {
 		began := time.Now()
 		p := launch(b, "status", "--nats", url)
 		<-p.exited
-		if took = append(took, float64(time.Since(began).Milliseconds())); !strings.Contains(p.out.String(), "100 out of sync, 90000 silent, 9900 in sync") {
+		if took = append(took, float64(time.Since(began).Milliseconds())); !strings.Contains(p.out.String(), "90000 silent, 100 out of sync, 9900 in sync") {
 			b.Fatal(p.out)
 		}
 	}
