@@ -72,6 +72,21 @@ func TestServerRestore_Killed(t *testing.T) {
 	}
 }
 
+// A restore that has lost a node says so, because it would otherwise look slow.
+func TestServerRestore_NamesAMissingNode(t *testing.T) {
+	t.Parallel()
+	file := backUpFleet(t, func(nc *nats.Conn) { storeRevisions(t, nc, 20, 2000) })
+	c := newServerCluster(t, 3, nodePorts(t))
+	c.start(1)
+	c.start(2)
+	n := c.start(0, "--restore", file)
+	natstest.Eventually(t, clusterLimit, "the restore begins", func() bool { return strings.Contains(n.err.String(), "restoring a stream") })
+	c.stop(2, syscall.SIGKILL)
+	natstest.Eventually(t, clusterLimit, "the restore names the node, or fails with the same advice", func() bool {
+		return strings.Contains(n.err.String(), "which the restore needs") || strings.Contains(n.err.String(), "that all nodes are up")
+	})
+}
+
 func isReady(p *program) bool { return readyLine.MatchString(p.out.String()) }
 
 // A restore onto a full disk says so, frees what it has written, and works once there is room.

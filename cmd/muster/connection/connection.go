@@ -5,9 +5,11 @@ package connection
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"time"
 
@@ -77,6 +79,10 @@ func Failed(ctx context.Context, operation string, err error) error {
 	return cli.Exit(cli.Unavailable, fmt.Errorf("%s: %w", operation, err))
 }
 
+// tlsInternalError is the alert with which a node rejects clients while it starts. crypto/tls exports no
+// type for an alert that it has received, so only the texts can be compared.
+const tlsInternalError = tls.AlertError(80)
+
 // DialFailed attaches the exit code Unavailable and a hint to an error from Dial. An error that
 // already has an exit code, such as a usage error, is returned unchanged.
 func DialFailed(err error) error {
@@ -88,6 +94,9 @@ func DialFailed(err error) error {
 	}
 	if _, isForeign := errors.AsType[x509.UnknownAuthorityError](err); isForeign {
 		return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; name the servers' CA with --context or --tlsca, or enrol again if the cluster has a new secret", err))
+	}
+	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" && alert.Err.Error() == tlsInternalError.Error() {
+		return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; the node is probably still starting or restoring, so wait for its ready line", err))
 	}
 	return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; check that the server is running, and set its address and your credentials with --context, or with --nats, --creds and --tlsca", err))
 }

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"crypto/hmac"
 	"errors"
 	"fmt"
@@ -76,7 +75,10 @@ func (f *File) Warning(dropUsers bool) string {
 			admins = append(admins, fmt.Sprintf("%s (key %.60q)", r, u.Key))
 		}
 	}
-	return "The backup is not authenticated" + risk + ". Its admins, besides those of the nodes, are: " + cmp.Or(strings.Join(admins, ", "), "none")
+	if admins == nil {
+		return "The backup is not authenticated" + risk + ". It has no admins besides those of the nodes."
+	}
+	return "The backup is not authenticated" + risk + ". Its admins, besides those of the nodes, are: " + strings.Join(admins, ", ")
 }
 
 // LostSecrets returns the names of the secrets whose newest value no known key opens. The restore keeps

@@ -35,7 +35,7 @@ func TestUnlock(t *testing.T) {
 		"edited, with the old secret":   {pin: pin, mac: []byte("x"), secret: other, old: &own, dropUsers: true, err: "was changed"},
 		"without its MAC":               {pin: pin, secret: own, warning: "admin:eve", users: 1},
 		"without its pin":               {mac: mac, secret: own, err: "another secret"},
-		"without its pin and MAC":       {secret: own, warning: "are: none"},
+		"without its pin and MAC":       {secret: own, warning: "has no admins"},
 		"another secret":                {pin: pin, mac: mac, secret: other, err: "another secret"},
 		"the old secret with its users": {pin: pin, mac: mac, secret: other, old: &own, err: "--drop-users"},
 		"a wrong old secret":            {pin: pin, mac: mac, secret: own, old: &other, dropUsers: true, err: "--old-secret-file is not"},

@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"muster/internal/ctxtime"
@@ -43,6 +44,17 @@ func (n *Node) hello(context.Context, string, struct{}) (hello, error) {
 		h.Backup = n.Restore.ID
 	}
 	return h, nil
+}
+
+// greet returns the hello of each node, or nil for one that does not answer.
+func (n *Node) greet(ctx context.Context) []*hello {
+	hellos := make([]*hello, len(n.All))
+	for i := range hellos {
+		helloCtx, cancel := context.WithTimeout(ctx, logTimeout)
+		hellos[i], _ = users.Request[*hello](helloCtx, n.usersConn, peerSubject(opHello, i), struct{}{})
+		cancel()
+	}
+	return hellos
 }
 
 // ErrNoContact means that a node without data cannot reach all the others.
@@ -142,12 +154,7 @@ func (n *Node) trySetup(ctx context.Context) error {
 		}
 		return nil
 	}
-	hellos := make([]*hello, len(n.All))
-	for i := range hellos {
-		helloCtx, cancel := context.WithTimeout(ctx, logTimeout)
-		hellos[i], _ = users.Request[*hello](helloCtx, n.usersConn, peerSubject(opHello, i), struct{}{}) // nil on failure
-		cancel()
-	}
+	hellos := n.greet(ctx)
 	if i := slices.IndexFunc(hellos, func(h *hello) bool {
 		return h != nil && h.Initialized && n.Restore != nil && h.Restored != n.Restore.ID
 	}); i >= 0 {
@@ -195,6 +202,22 @@ func (n *Node) commitSetup(ctx context.Context, backup string, c users.Change) e
 	}
 }
 
+// reportMissingNodes says which nodes a restore waits for, until ctx ends.
+func (n *Node) reportMissingNodes(ctx context.Context) {
+	for ctxtime.Sleep(ctx, 5*time.Second) {
+		cause := errRestoring
+		for i, h := range n.greet(ctx) {
+			if h == nil && ctx.Err() == nil {
+				cause = fmt.Errorf("no contact with %s, which the restore needs; start that node", n.All[i].name())
+				n.Log.Warn("waiting for the cluster", "cause", cause)
+			}
+		}
+		n.OnSetup(cause)
+	}
+}
+
+var errRestoring = errors.New("restoring the backup")
+
 // usersPerChange keeps the changes of a restore below the maximum payload.
 const usersPerChange = 1000
 
@@ -202,7 +225,12 @@ const usersPerChange = 1000
 // canSeal means that all nodes can read sealed values.
 func (n *Node) restore(ctx context.Context, canSeal bool) error {
 	n.restoring.Store(true)
-	n.OnSetup(errors.New("restoring the backup"))
+	n.OnSetup(errRestoring)
+	var reporter sync.WaitGroup
+	defer reporter.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	reporter.Go(func() { n.reportMissingNodes(ctx) })
 	if err := n.commitSetup(ctx, n.Restore.ID, users.Change{Restoring: n.Restore.ID}); err != nil {
 		return err
 	}
@@ -231,7 +259,7 @@ func (n *Node) restore(ctx context.Context, canSeal bool) error {
 		err = n.AfterRestore(ctx, n)
 	}
 	if err != nil {
-		return exit.With(exit.Fault, fmt.Errorf("%w; check the disks, and run the same command again", err))
+		return exit.With(exit.Fault, fmt.Errorf("%w; check the disks, check that all nodes are up, and run the same command again", err))
 	}
 	if n.DropUsers {
 		return nil
