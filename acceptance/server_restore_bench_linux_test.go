@@ -24,17 +24,19 @@ import (
 // -benchtime 1x, and with TMPDIR on a disk that has 6 GB free. -baseline measures another build instead.
 func BenchmarkRestore(b *testing.B) {
 	b.Setenv("GOGC", "100") // the default, whatever the benchmark itself runs with
+	files := func(b *testing.B, nc *nats.Conn) {
+		for range 12 {
+			uploadRandom(b, nc, 100e6)
+		}
+	}
 	for _, c := range []struct {
 		name  string
 		nodes int
 		fill  func(*testing.B, *nats.Conn)
 	}{
 		{"messages", 3, func(b *testing.B, nc *nats.Conn) { storeRevisions(b, nc, 10_000, 423_000) }},
-		{"files", 1, func(b *testing.B, nc *nats.Conn) {
-			for range 12 {
-				uploadRandom(b, nc, 100e6)
-			}
-		}},
+		{"files", 1, files},
+		{"files-on-three", 3, files},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			file := backUpFleet(b, func(nc *nats.Conn) { c.fill(b, nc) })
