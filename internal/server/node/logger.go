@@ -32,7 +32,8 @@ var counter = regexp.MustCompile(`attempt \d+|:\d+ - [cr]id:\d+|:\d+->|->\S+`)
 // routine matches the warnings and errors that a healthy node causes when it or a peer starts, restores or
 // stops. A peer counts as restarting for the first 29 attempts to reach it, which are a second apart.
 var routine = regexp.MustCompile(`connect to route \(attempt [12]?\d\)|rid:\d+ - Error flushing|alling behind in health check|no longer falling behind|` +
-	`Metalayer blocking snapshot|state is outdated; attempting to recover|detected stream remapping|` + errStarting.Error())
+	`resetting first sequence: \d+ on catchup request|Metalayer blocking snapshot|` +
+	`state is outdated; attempting to recover|detected stream remapping|` + errStarting.Error())
 
 // writeError matches the format of the message with which nats-server gives up on a store or a
 // Raft log. It has no API that reports all of these. The arguments are not matched, because they
