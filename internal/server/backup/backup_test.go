@@ -196,7 +196,7 @@ func FuzzOpen(f *testing.F) {
 			return
 		}
 		for _, s := range file.streams {
-			if s.state.Msgs > s.state.LastSeq {
+			if s.state.Msgs > 0 && s.state.Msgs-1 > s.state.LastSeq-s.state.FirstSeq {
 				t.Errorf("inconsistent state %+v", s.state)
 			}
 		}

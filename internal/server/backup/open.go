@@ -200,6 +200,9 @@ func (s *streamIndex) add(m *message) error {
 	if s.config.MaxMsgsPerSubject == 1 || s.config.AllowRollup && header.Get(jetstream.MsgRollup) == jetstream.MsgRollupSubject {
 		s.keepFrom[m.Subject] = m.Seq
 	}
+	if s.state.Msgs == 0 {
+		s.state.FirstSeq = m.Seq
+	}
 	s.state.Msgs, s.state.Bytes, s.state.LastSeq = s.state.Msgs+1, s.state.Bytes+uint64(storedSize(m)), m.Seq
 	return nil
 }
