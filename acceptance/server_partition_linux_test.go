@@ -165,6 +165,22 @@ func TestServerCluster_RevokeAcrossAPartition(t *testing.T) {
 			t.Fatalf("%v: exit %d", p, p.exitCode)
 		}
 	}
+	// The node has not heard of a user who logs in now, and must not call the key wrong.
+	dave := c.path("dave.json")
+	c.must("login", c.asAdmin("user", "add", "trigger:dave", "--nats", "tls://"+c.hosts[0]), "--out", dave)
+	connectDave := func() bool {
+		nc, err := client.Connect(dave, c.onlyNode(2), nats.Timeout(startLimit))
+		if errors.Is(err, nats.ErrAuthorization) {
+			t.Fatal("the node rejects a valid key")
+		} else if err == nil {
+			t.Cleanup(nc.Close)
+			connections["trigger:eve"] = nc
+		}
+		return err == nil
+	}
+	if connectDave() {
+		t.Fatal("the node knows the new user, so it was not cut off")
+	}
 	var senders sync.WaitGroup
 	sending, cancel := context.WithTimeout(t.Context(), clusterLimit)
 	defer cancel()
@@ -185,7 +201,7 @@ func TestServerCluster_RevokeAcrossAPartition(t *testing.T) {
 	}
 
 	// Triggers are applied in order, so one more shows that the others have had their chance.
-	connections["trigger:eve"] = c.connect(c.login("trigger:dave"), c.onlyNode(2))
+	natstest.Eventually(t, clusterLimit, "the new user can connect to the node", connectDave)
 	natstest.Eventually(t, clusterLimit, "another user can write through the node", func() bool {
 		_ = send("trigger:eve", "after", 0)
 		return retry(t, "count", func(ctx context.Context) (int, error) { return stored(ctx, "after") }) == 1

@@ -39,6 +39,8 @@ type authenticator struct {
 	// leave the process, and the map does not change once the server has started.
 	own map[string]login
 
+	awaitCurrent func() bool // see [Node.awaitCurrent]
+
 	admitting atomic.Bool // the node has started, so users may connect
 	// fencedUntil is set while the node catches up after it was stale; see [Node.fenceIfStale].
 	fencedUntil atomic.Pointer[time.Time]
@@ -75,8 +77,8 @@ func loginOf(r role.Role) login {
 	return l
 }
 
-func newAuthenticator(log *slog.Logger) *authenticator {
-	return &authenticator{log: log, own: map[string]login{}, connections: map[uint64]string{}, imported: map[string]bool{}}
+func newAuthenticator(log *slog.Logger, awaitCurrent func() bool) *authenticator {
+	return &authenticator{log: log, awaitCurrent: awaitCurrent, own: map[string]login{}, connections: map[uint64]string{}, imported: map[string]bool{}}
 }
 
 var errStarting = errors.New("this node is still starting")
@@ -144,12 +146,15 @@ func (a *authenticator) authenticate(c server.ClientAuthentication) (l login, pr
 		p := runtime.Permissions{Publish: []string{users.Subject(users.OpEnrol, key)}, Subscribe: []string{users.EnrolInbox(key) + ".>"}}
 		return login{"enrol", accountEnrol, p, time.Now().Add(enrolLifetime)}, ""
 	}
-	a.lockUnfenced()
-	user, isKnown := a.directory.User(key)
-	if isKnown {
-		a.connections[c.GetID()] = key
+	user, isKnown := a.lookUp(c.GetID(), key)
+	if !isKnown {
+		isCurrent := a.awaitCurrent()
+		if user, isKnown = a.lookUp(c.GetID(), key); !isKnown && !isCurrent {
+			// The client gets no authorization error, which would tell it that its key is wrong.
+			disconnect(a.srv, c.GetID())
+			return l, "this node has no contact with the others, so it cannot check the key " + key
+		}
 	}
-	a.mu.Unlock()
 	r, err := role.Parse(user.Role)
 	switch {
 	case !isKnown:
@@ -169,6 +174,17 @@ func (a *authenticator) authenticate(c server.ClientAuthentication) (l login, pr
 	}
 	r.Grants = user.Access
 	return loginOf(r), ""
+}
+
+// lookUp returns the user of a key, and records the connection as that user's.
+func (a *authenticator) lookUp(connection uint64, key string) (users.User, bool) {
+	a.lockUnfenced()
+	defer a.mu.Unlock()
+	user, isKnown := a.directory.User(key)
+	if isKnown {
+		a.connections[connection] = key
+	}
+	return user, isKnown
 }
 
 func verifySignature(key string, nonce []byte, signature string) bool {

@@ -15,7 +15,8 @@ import (
 	"muster/wire"
 )
 
-// This file keeps a node that has missed a revocation from acting for the revoked user.
+// This file keeps a node that has missed a revocation from acting for the revoked user, and one that has
+// missed an enrolment from rejecting the new user.
 //
 // A node is stale unless a peer has confirmed, within [users.Lease], that it has no newer entry of the
 // users log. A stale node's functions refuse changes. Before a stale node gets a new route, it closes its
@@ -40,6 +41,22 @@ func (n *Node) confirm(asked time.Time) {
 	if !n.isStale() {
 		n.auth.fencedUntil.Store(nil)
 	}
+}
+
+// catchUpTimeout is how long a client with an unknown key waits. Clients give up on a node after 2 s.
+const catchUpTimeout = time.Second
+
+// awaitCurrent reports whether a peer confirms in time that the node has every entry that existed at the call.
+func (n *Node) awaitCurrent() bool {
+	for started := time.Now(); len(n.All) > 1; {
+		if at := n.confirmedAt.Load(); at != nil && at.After(started) {
+			break
+		}
+		if time.Since(started) > catchUpTimeout || !ctxtime.Sleep(n.running, gossipInterval/10) {
+			return false
+		}
+	}
+	return true
 }
 
 // Admit returns an error if the node's functions must not accept a change; see [runtime.Options].

@@ -96,7 +96,7 @@ func Start(c Config) (_ *Node, err error) {
 		return nil, err
 	}
 	n.running, n.stop = context.WithCancel(context.Background())
-	n.auth = newAuthenticator(c.Log)
+	n.auth = newAuthenticator(c.Log, n.awaitCurrent)
 	if err := n.start(); err != nil {
 		n.Stop()
 		return nil, err
