@@ -5,15 +5,21 @@ package acceptance
 import (
 	"os/exec"
 	"strings"
+	"sync"
 	"testing"
 )
 
-// natsTool builds the nats command-line tool, and returns its path.
-func natsTool(t *testing.T) string {
-	t.Helper()
+// buildNATSTool runs once, because Go rewrites the executable in its cache, which cannot run meanwhile.
+var buildNATSTool = sync.OnceValues(func() ([]byte, error) {
 	build := exec.Command("go", "tool", "-modfile=tools/go.mod", "-n", "nats")
 	build.Dir = ".."
-	tool, err := build.Output()
+	return build.Output()
+})
+
+// natsTool returns the path of the nats command-line tool.
+func natsTool(t testing.TB) string {
+	t.Helper()
+	tool, err := buildNATSTool()
 	if err != nil {
 		t.Fatalf("build the nats tool: %v", err)
 	}

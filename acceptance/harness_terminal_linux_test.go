@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -25,13 +24,7 @@ type terminal struct {
 func newTerminal(t testing.TB, url string) *terminal {
 	t.Helper()
 	dir := t.TempDir()
-	find := exec.Command("go", "tool", "-modfile=tools/go.mod", "-n", "nats")
-	find.Dir = ".."
-	tool, err := find.Output()
-	if err != nil {
-		t.Fatalf("build the nats tool: %v", err)
-	}
-	for name, file := range map[string]string{"nats": strings.TrimSpace(string(tool)), "muster": musterBinary()} {
+	for name, file := range map[string]string{"nats": natsTool(t), "muster": musterBinary()} {
 		if err := os.Symlink(file, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
