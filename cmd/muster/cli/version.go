@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"fmt"
 	"io"
 	"os"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
+	"github.com/cespare/xxhash/v2"
 
 	"muster/internal/version"
 )
@@ -97,8 +97,8 @@ func releaseOf(info *debug.BuildInfo, digest func() string) release {
 	return r
 }
 
-// programDigest returns the first 12 hex digits of the SHA-256 of the running executable, or
-// "unknown" if the file cannot be read.
+// programDigest returns 12 hex digits of a hash of the running executable, or "unknown" if the file
+// cannot be read. The hash only tells builds apart, and SHA-256 would delay each start by up to 0.2 s.
 func programDigest() string {
 	const unknown = "unknown"
 	path, err := os.Executable()
@@ -110,7 +110,7 @@ func programDigest() string {
 		return unknown
 	}
 	defer f.Close() //nolint:errcheck // the file is only read
-	sum := sha256.New()
+	sum := xxhash.New()
 	if _, err := io.Copy(sum, f); err != nil {
 		return unknown
 	}
