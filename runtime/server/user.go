@@ -1,6 +1,7 @@
 package server
 
 import (
+	"slices"
 	"strings"
 
 	"muster/wire"
@@ -34,6 +35,9 @@ func (l Subjects) Covers(required string) bool {
 		if (q == "" || q == queue) && wire.Overlap(denied, subject) {
 			return false
 		}
+	}
+	if slices.Contains(l.Allow, required) { // the usual case, and much faster than matching each pattern
+		return true
 	}
 	for _, a := range l.Allow {
 		allowed, q, _ := strings.Cut(a, " ")
