@@ -168,19 +168,7 @@ func TestServerCluster_RevokeAcrossAPartition(t *testing.T) {
 	// The node has not heard of a user who logs in now, and must not call the key wrong.
 	dave := c.path("dave.json")
 	c.must("login", c.asAdmin("user", "add", "trigger:dave", "--nats", "tls://"+c.hosts[0]), "--out", dave)
-	connectDave := func() bool {
-		nc, err := client.Connect(dave, c.onlyNode(2), nats.Timeout(startLimit))
-		if errors.Is(err, nats.ErrAuthorization) {
-			t.Fatal("the node rejects a valid key")
-		} else if err == nil {
-			t.Cleanup(nc.Close)
-			connections["trigger:eve"] = nc
-		}
-		return err == nil
-	}
-	if connectDave() {
-		t.Fatal("the node knows the new user, so it was not cut off")
-	}
+	c.refused(5, "cannot check a new user", "status", "--context", dave, "--nats", "tls://"+c.hosts[2])
 	var senders sync.WaitGroup
 	sending, cancel := context.WithTimeout(t.Context(), clusterLimit)
 	defer cancel()
@@ -201,7 +189,16 @@ func TestServerCluster_RevokeAcrossAPartition(t *testing.T) {
 	}
 
 	// Triggers are applied in order, so one more shows that the others have had their chance.
-	natstest.Eventually(t, clusterLimit, "the new user can connect to the node", connectDave)
+	natstest.Eventually(t, clusterLimit, "the new user can connect to the node", func() bool {
+		nc, err := client.Connect(dave, c.onlyNode(2), nats.Timeout(startLimit))
+		if errors.Is(err, nats.ErrAuthorization) {
+			t.Fatal("the node rejects a valid key")
+		} else if err == nil {
+			t.Cleanup(nc.Close)
+			connections["trigger:eve"] = nc
+		}
+		return err == nil
+	})
 	natstest.Eventually(t, clusterLimit, "another user can write through the node", func() bool {
 		_ = send("trigger:eve", "after", 0)
 		return retry(t, "count", func(ctx context.Context) (int, error) { return stored(ctx, "after") }) == 1

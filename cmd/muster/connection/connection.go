@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/url"
 	"time"
@@ -97,6 +98,9 @@ func DialFailed(err error) error {
 	}
 	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" && alert.Err.Error() == tlsInternalError.Error() {
 		return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; the node is probably still starting or restoring, so wait for its ready line", err))
+	}
+	if errors.Is(err, nats.ErrTLS) && errors.Is(err, io.EOF) {
+		return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; the server's log has the cause. A node that is cut off from the others cannot check a new user, so try another node", err))
 	}
 	return cli.Exit(cli.Unavailable, fmt.Errorf("connect to NATS: %w; check that the server is running, and set its address and your credentials with --context, or with --nats, --creds and --tlsca", err))
 }
