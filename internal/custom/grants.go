@@ -62,6 +62,25 @@ func (g Grants) Subjects(function string) (all []string) {
 	return all
 }
 
+// PrivateSubjects returns the subjects of the registry's ops that every function may request for
+// itself, apart from [ReportSubject].
+func PrivateSubjects(function string) []string {
+	return []string{wire.Subject(wire.Registry, "grow", function), wire.Subject(wire.Registry, "define", function)}
+}
+
+// AwaitedSends returns the subjects on which a function has the registry make the sends whose replies
+// it awaits: those to itself, and the granted ones.
+func (g Grants) AwaitedSends(function string) (all []string) {
+	for _, target := range append([]string{function + ".*"}, g.Sends...) {
+		all = append(all, wire.Subject(wire.Registry, "send", function, target))
+	}
+	return all
+}
+
+// RegistryReplies is the prefix of the subjects on which the registry receives the replies to such
+// sends. It is within [AdminReplies], and no admin can have its last token as a name.
+const RegistryReplies = wire.InboxDefault + "." + wire.Functions + ".admin._registry"
+
 // Flags returns the flags of `muster user add` and `muster perms` that grant g.
 func (g Grants) Flags() string {
 	var flags []string

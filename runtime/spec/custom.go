@@ -18,6 +18,9 @@ func Custom(name string, grants custom.Grants) Function {
 	for _, subject := range grants.Subjects(name) {
 		fn.Asks = append(fn.Asks, Ask{Subject: subject})
 	}
+	for _, subject := range append(custom.PrivateSubjects(name), grants.AwaitedSends(name)...) {
+		fn.Asks = append(fn.Asks, Ask{Subject: subject, Added: true})
+	}
 	return fn
 }
 
@@ -59,16 +62,21 @@ func (g *grants) addCustomFunction(fn *Function) {
 	}
 }
 
-// addProvisioning grants creating the streams and consumers of custom functions, and reading events
+// addProvisioning grants managing the streams and consumers of custom functions, and reading events
 // and timers for them. A wildcard cannot match part of a stream's name.
 func (g *grants) addProvisioning() {
 	const stream = wire.StreamTriggers
 	g.publish(
 		wire.APIStreamInfo("*"), wire.APIStreamCreate("*"), wire.APIMessageGet("*"),
-		wire.APIConsumerCreate(stream, "*", wire.TriggersOf("*")), wire.APIConsumerDelete(stream, "*"),
+		wire.APIStreamUpdate("*"), wire.APIPurge("*"), wire.APIStreamDelete("*"), wire.APIInfo,
+		wire.APIConsumerCreate(stream, "*", wire.TriggersOf("*")), wire.APIConsumerDelete(stream, "*"), anyTriggerConsumerInfo,
 		wire.APIConsumerCreate("*", "*", wire.KeySubject("*", custom.TimerKeys)), wire.APIConsumerNext("*", "*"),
 		// The registry acknowledges no timer. Without this grant, allow_responses makes the server track
 		// the reply subject of each one, at a cost that is quadratic in their number.
 		wire.AckSubjects("*", "*"),
 	)
+	// The registry makes the sends whose replies a function awaits. Package role adds the ops of the
+	// built-in functions.
+	g.publish(wire.Subject("*", "*", "*"))
+	g.subscribe(custom.RegistryReplies + ".>")
 }

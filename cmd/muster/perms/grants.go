@@ -39,6 +39,11 @@ func (c Command) loadGrants(roles []role.Role) (map[string]custom.Grants, error)
 			all[r.Names[0]], named = given, named+1
 		}
 	}
+	for _, r := range roles {
+		if _, isKnown := all[r.Names[0]]; r.Kind == role.Caller && !isKnown {
+			return nil, cli.Exit(cli.Usage, fmt.Errorf("%s needs the function's own user; add --role function:%s", r, r.Names[0]))
+		}
+	}
 	if !given.IsZero() && named != 1 {
 		return nil, cli.Exit(cli.Usage, errors.New("--sends and --events need exactly one --role of a custom function"))
 	} else if err := role.CheckGrants(given); err != nil {

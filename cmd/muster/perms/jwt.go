@@ -32,17 +32,22 @@ const roleTag = "muster-role:"
 // scope is the permission template of a NATS scoped signing key. Every user that the key signs gets
 // exactly these permissions, so the key's holder can create users of one kind of role only.
 type scope struct {
-	name    string // role kind, "function.NAME" or "backend.one"; also names the key file
+	name    string // role kind, "function.NAME", "backend.one", "caller.FUNCTION" or "caller.FUNCTION.one"; also names the key file
 	account string // NATS account of the users
 	runtime.Permissions
 }
 
-// scopeOf returns the scope whose key signs r's user. Each function has its own scope. For other
-// roles, the users of a kind share a template into which the server substitutes the user's name.
-// The backend kind has two templates: for a whole service, and for one of its backends.
+// scopeOf returns the scope whose key signs r's user. Each function has its own scope, and
+// two for its callers. For other roles, the users of a kind share a template into which the server
+// substitutes the user's name. The backend kind has two: for a whole service, and for one of its backends.
 func scopeOf(r role.Role) scope {
-	if r.Kind == role.Function {
+	if r.Kind == role.Function || r.Kind == role.Caller && len(r.Names) == 1 {
 		return scope{r.User(), r.Account(), r.Permissions()}
+	}
+	if r.Kind == role.Caller { // its JWT is named FUNCTION.NAME, which only its inbox contains
+		s := templateScope(role.Role{Kind: role.Caller, Names: []string{r.Names[0], "$1"}})
+		s.name += "." + r.Names[0] + ".one"
+		return s
 	}
 	// The user of a single backend has the name SERVICE.BACKEND in its JWT.
 	if r.Kind == role.Backend && len(r.Names) == 2 {
@@ -81,8 +86,14 @@ func allScopes(grants map[string]custom.Grants) map[string]scope {
 		s := scopeOf(role.Role{Kind: role.Function, Names: []string{fn}, Grants: grants[fn]})
 		all[s.name] = s
 	}
+	for fn := range grants {
+		for _, names := range [][]string{{fn}, {fn, "*"}} {
+			s := scopeOf(role.Role{Kind: role.Caller, Names: names})
+			all[s.name] = s
+		}
+	}
 	for _, kind := range role.Kinds {
-		if kind != role.Function {
+		if kind != role.Function && kind != role.Caller {
 			all[kind] = scopeOf(role.Role{Kind: kind})
 		}
 	}

@@ -29,7 +29,7 @@ import (
 // configuration, and "jwt" uses NATS operator mode, in which the servers accept any user signed by
 // a trusted key.
 type Command struct {
-	Role   []string `placeholder:"ROLE" sep:"none" help:"Role of a user to create; repeatable. One of function:NAME (function:all to serve all built-in functions), operator, trigger, reader, dead (deprecated), admin (add a name for more users, as in operator:alice), backend:SERVICE (backend:SERVICE:NAME for a single backend), listener:NAME, hive:NAME, sled:PART:SERIAL. Defaults to the existing users in --out, or on the first run to function:all, operator, trigger and reader."`
+	Role   []string `placeholder:"ROLE" sep:"none" help:"Role of a user to create; repeatable. One of function:NAME (function:all to serve all built-in functions), operator, trigger, reader, dead (deprecated), admin (add a name for more users, as in operator:alice), backend:SERVICE (backend:SERVICE:NAME for a single backend), listener:NAME, caller:FUNCTION[:NAME], hive:NAME, sled:PART:SERIAL. Defaults to the existing users in --out, or on the first run to function:all, operator, trigger and reader."`
 	Sends  []string `placeholder:"FUNCTION.OP" help:"Ops of other functions to which the custom function in --role may send. Naming its role again replaces its --sends and --events."`
 	Events []string `placeholder:"KIND" help:"Events to which the custom function in --role may react: hive, rack, service, or another function's name."`
 	Format string   `enum:"auto,conf,jwt" default:"auto" help:"conf lists the users in the server configuration. jwt uses NATS operator mode, so users can be added without reloading the servers. auto keeps the format of --out, or uses conf (default ${default})."`

@@ -73,12 +73,32 @@ func CustomImports() []Import {
 		{From: AccountInside, Subject: CustomDiscovery, Stream: true},
 		{From: AccountInside, Subject: TriggerPulls.Name, Local: TriggerPulls.Subject},
 	}
-	for _, s := range []string{
-		custom.AdminReplies, custom.ReportSubject("*"), custom.EventsSubject("*", "*"), wire.AllTriggers(), wire.DeadSubjects(),
+	for _, s := range append(privateOps(),
+		custom.AdminReplies, wire.AllTriggers(), wire.DeadSubjects(),
 		wire.BucketSubjects("*"), wire.APIInfo, wire.APIStreamInfo("*"), wire.APIMessageGet("*"), wire.APIPurge("*"), wire.APILeaderStepDown("*"),
 		wire.APIConsumerInfo(wire.StreamTriggers, "*"), wire.AckSubjects(wire.StreamTriggers, "*"),
-	} {
+	) {
 		all = append(all, Import{From: AccountInside, Subject: s})
+	}
+	return all
+}
+
+// privateOps returns the subjects of the registry's ops that only custom functions may request.
+func privateOps() []string {
+	return slices.Concat(
+		[]string{custom.ReportSubject("*"), custom.EventsSubject("*", "*"), wire.Subject(wire.Registry, custom.OpSubscribe, "*", "*")},
+		custom.PrivateSubjects("*"), []string{wire.Subject(wire.Registry, "send", "*", "*", "*")},
+	)
+}
+
+// awaitedSends returns the requests that the registry may send to built-in functions for custom ones.
+func awaitedSends() (all []string) {
+	for _, f := range builtin.Values() {
+		for _, op := range f.Ops {
+			if op.Triggerable() {
+				all = append(all, wire.RequestSubjects(f.Name, op.Name, len(op.IDs)))
+			}
+		}
 	}
 	return all
 }
@@ -99,11 +119,15 @@ func CallerImports(names []string) []Import {
 	return all
 }
 
-// customCalls returns the subjects with which a kind of user calls any custom function, and the
-// exceptions to them. They name no function, so that a connection can call functions that are added
+// customCalls returns the subjects with which a role calls custom functions, and the exceptions to
+// them. Only a caller's name a function, so that other connections can call functions that are added
 // later. Their wildcards reach nothing else, because AccountOutside imports nothing else.
-func customCalls(kind string) (allow, deny []string) {
-	switch kind {
+func (r Role) customCalls() (allow, deny []string) {
+	switch r.Kind {
+	case Caller:
+		f := r.Names[0]
+		allow = []string{wire.Subject(f, "*", "*"), wire.Subject(f, "view", "*", "*"), wire.Subject(f, "schema"), wire.TriggerSubject(f, "*", "*")}
+		return allow, []string{wire.Subject(f, "view", "*")}
 	case Trigger:
 		// A trigger for a function without triggers would be stored as a dead letter, with its body.
 		return []string{wire.TriggerSubject("*", "*", "*")}, []string{wire.TriggersOf(wire.Secret)}
@@ -114,11 +138,13 @@ func customCalls(kind string) (allow, deny []string) {
 	default:
 		return nil, nil
 	}
-	allow = append(allow, wire.Subject("*", "list"), wire.Subject("*", "schema"), "$SRV.*.*", "$SRV.*.*.*")
-	return allow, []string{
+	allow = append(allow, wire.Subject("*", "view", "*", "*"), wire.Subject("*", "list"), wire.Subject("*", "schema"), "$SRV.*.*", "$SRV.*.*.*")
+	return allow, append(custom.PrivateSubjects("*"),
 		wire.EventSubjects(), wire.AllTriggers(), wire.DeadSubjects(), custom.ReportSubject("*"),
-		"$SRV.*." + wire.Service(wire.Sled), "$SRV.*." + wire.Service(wire.Sled) + ".*", // see discoverAll
-	}
+		// Sleds and hives are in the same account, and "view" is a valid name for them.
+		wire.FunctionSubjects(wire.Sled), wire.FunctionSubjects(wire.Hive),
+		"$SRV.*."+wire.Service(wire.Sled), "$SRV.*."+wire.Service(wire.Sled)+".*", // see discoverAll
+	)
 }
 
 func writeImports(w io.Writer, imports []Import) {

@@ -21,7 +21,7 @@ var update = flag.Bool("update", false, "rewrite testdata/reach.txt")
 // exampleRoles returns a role of each kind, and of each form that changes its permissions.
 func exampleRoles(t *testing.T) (all []Role) {
 	names := []string{"admin", "operator", "reader", "trigger", "dead", "hive:HIVE", "sled:PART:SERIAL", "sled:PART:SERIAL:HIVE",
-		"backend:SERVICE", "backend:SERVICE:NAME", "listener:NAME", "function:" + AllFunctions}
+		"backend:SERVICE", "backend:SERVICE:NAME", "listener:NAME", "caller:mine", "caller:mine:NAME", "function:" + AllFunctions}
 	for _, name := range append(builtin.Names(), "mine", "mine") {
 		names = append(names, "function:"+name)
 	}

@@ -37,18 +37,19 @@ const (
 	Admin    = "admin"        // has full access to the functions' account, for manual repairs
 	Backend  = "backend"      // registers and renews service discovery entries
 	Listener = "listener"     // reads the events stream through one durable consumer
+	Caller   = "caller"       // calls and triggers the public ops of one custom function
 	Hive     = wire.Hive
 	Sled     = wire.Sled // named by part and serial number
 )
 
 // Kinds lists all role kinds.
-var Kinds = []string{Function, Operator, Trigger, Reader, Dead, Admin, Hive, Sled, Backend, Listener}
+var Kinds = []string{Function, Operator, Trigger, Reader, Dead, Admin, Hive, Sled, Backend, Listener, Caller}
 
 // AllFunctions is the name in function:all, the role of a process that serves every function.
 const AllFunctions = "all"
 
 // roleSyntax lists the valid roles for error messages.
-const roleSyntax = "operator, trigger, reader, dead, admin (each with an optional :NAME), backend:SERVICE[:NAME], listener:NAME, hive:NAME, sled:PART:SERIAL[:HIVE], function:NAME, and for muster perms function:all"
+const roleSyntax = "operator, trigger, reader, dead, admin (each with an optional :NAME), backend:SERVICE[:NAME], listener:NAME, caller:FUNCTION[:NAME], hive:NAME, sled:PART:SERIAL[:HIVE], function:NAME, and for muster perms function:all"
 
 // Parse parses a role in command-line form, such as "hive:h1".
 func Parse(s string) (Role, error) { return newRole(strings.Split(s, ":")) }
@@ -67,7 +68,7 @@ func newRole(parts []string) (Role, error) {
 	switch r.Kind {
 	case Sled:
 		wantNames = min(max(len(r.Names), 2), 3)
-	case Backend:
+	case Backend, Caller:
 		wantNames = min(max(len(r.Names), 1), 2)
 	case Operator, Trigger, Reader, Dead, Admin:
 		if len(r.Names) == 0 { // the name defaults to the kind, as in "operator.operator"
@@ -82,7 +83,7 @@ func newRole(parts []string) (Role, error) {
 			return r, fmt.Errorf("%q is not a valid name: it must match %s", name, wire.NamePattern)
 		}
 	}
-	if r.IsCustom() {
+	if r.IsCustom() || r.Kind == Caller {
 		return r, custom.CheckName(r.Names[0])
 	}
 	return r, nil
@@ -125,6 +126,9 @@ func (r Role) Inbox() string {
 	if r.Kind == Admin {
 		return wire.Inbox(wire.Functions + "." + r.User())
 	}
+	if r.Kind == Caller && len(r.Names) == 2 { // not below the prefix of the caller without a name
+		return wire.Inbox("named." + r.User())
+	}
 	return wire.Inbox(r.User())
 }
 
@@ -163,7 +167,7 @@ func (r Role) functions() []runtime.Function {
 // Permissions returns the least permissions that the role needs.
 func (r Role) Permissions() runtime.Permissions {
 	p := r.builtInPermissions()
-	if allow, deny := customCalls(r.Kind); allow != nil {
+	if allow, deny := r.customCalls(); allow != nil {
 		p.Publish, p.Deny = union(p.Publish, allow), deny
 	}
 	return p
@@ -189,6 +193,8 @@ func (r Role) builtInPermissions() runtime.Permissions {
 		return spec.BackendPermissions(r.Names[0], r.Names[1], r.Inbox())
 	case Listener:
 		return spec.ListenerPermissions(r.Names[0], r.Inbox())
+	case Caller:
+		return runtime.Permissions{Subscribe: []string{r.Inbox() + ".>"}}
 	case Admin:
 		return runtime.Permissions{Publish: []string{">"}, Subscribe: []string{">"}}
 	}
@@ -197,6 +203,9 @@ func (r Role) builtInPermissions() runtime.Permissions {
 		// A discovery request from another account reaches every function on the connection, and
 		// allow_responses would let only one of them reply.
 		p.Publish = union(p.Publish, []string{custom.ImportedReplies})
+	}
+	if r.Kind == Function && (r.Names[0] == AllFunctions || r.Names[0] == wire.Registry) {
+		p.Publish = union(p.Publish, awaitedSends())
 	}
 	if r.Kind == Sled && len(r.Names) == 3 { // this sled also connects as the hive names[2]
 		h := Role{Kind: Hive, Names: r.Names[2:]}.Permissions()
