@@ -11,7 +11,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/internal/ctxtime"
-	"muster/runtime/ask"
 	"muster/runtime/payload"
 	"muster/runtime/server"
 	"muster/wire"
@@ -27,19 +26,7 @@ func (b *Bus) AskAt(ctx context.Context, subject, replySubject string, body, rep
 	if err != nil {
 		return fmt.Errorf("encode request to %s: %w", subject, err)
 	}
-	sub, err := b.link.NC.SubscribeSync(replySubject)
-	if err != nil {
-		return server.NotConnected().Because(err)
-	}
-	defer sub.Unsubscribe() //nolint:errcheck // fails only if the connection is closed
-	if err := b.link.NC.PublishRequest(subject, replySubject, data); err != nil {
-		return server.NotConnected().Because(err)
-	}
-	msg, err := sub.NextMsgWithContext(ctx)
-	if err != nil {
-		return fmt.Errorf("request to %s: %w", subject, ErrSilent)
-	}
-	return ask.Decode(msg, reply)
+	return b.Forward(ctx, subject, replySubject, nil, data, reply)
 }
 
 // permissionRecheck is how often Answer checks whether a missing permission has been granted.

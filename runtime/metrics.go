@@ -86,7 +86,7 @@ func newMetrics(reg prometheus.Registerer, fn Function) map[string]*opMetrics {
 		reg.MustRegister(newGaugeCollector(g))
 	}
 	ops := map[string]*opMetrics{}
-	for _, op := range slices.Concat(fn.Ops, fn.Jobs) {
+	for _, op := range slices.Concat(fn.Ops, fn.Jobs, fn.PrivateOps) {
 		m := &opMetrics{errors: map[wire.Code]*atomic.Uint64{}, seconds: seconds}
 		labels := prometheus.Labels{"function": fn.Name, "op": op.Name}
 		registerCounter(reg, "muster_requests_total", "Requests received, whether or not a reply was sent.", labels, valueOf(&m.requests))

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
+	"muster/internal/custom"
 	"muster/runtime/payload"
 	"muster/runtime/store"
 	"muster/runtime/trigger"
@@ -40,7 +41,13 @@ func (r triggerResponder) succeed(x *exchange, _ any) {
 func (r triggerResponder) fail(x *exchange, e *wire.Error) {
 	if x.replied.CompareAndSwap(false, true) {
 		x.finishSpan(e)
-		r.Fail(e)
+		// A custom function checks the bodies that it sends to itself, so one that this build cannot
+		// decode comes from another build.
+		if fn := &x.service.fn; fn.Custom && e.Code == wire.InvalidRequest && !x.in.Read && x.in.By == wire.ByTrigger+custom.Source(fn.Name) {
+			r.Postpone(&x.in, e)
+		} else {
+			r.Fail(e)
+		}
 	}
 }
 

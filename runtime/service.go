@@ -164,7 +164,7 @@ func (s *Service) startTriggers(reg prometheus.Registerer) {
 	}
 	s.triggers = consume(&s.fn)
 	if len(s.fn.Jobs) > 0 {
-		consume(&Function{Name: custom.Jobs(s.fn.Name), Ops: s.fn.Jobs})
+		consume(&Function{Name: custom.Jobs(s.fn.Name), Ops: s.fn.Jobs, Custom: true, Postponed: s.fn.Postponed})
 	}
 	b.register(s)
 	s.extraSubs = newExtraSubscriptions(s)
@@ -232,6 +232,10 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 		m.noReply.Add(1)
 		return
 	}
+	if s.fn.Custom && op.Name == "view" {
+		op, subject = s.readOnlyOp(op, subject)
+		m = s.metrics[op.Name]
+	}
 	m.requests.Add(1)
 	arrived := time.Now()
 	// After a stall, backdate requests with side effects to the earliest time at which they may
@@ -256,6 +260,17 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 	m.inflight.Add(1)
 	s.handlers.Add(1)
 	x.start()
+}
+
+// readOnlyOp returns the op and the usual subject of a request on a [custom.ReadSubject]. It returns
+// any other request for the op view unchanged.
+func (s *Service) readOnlyOp(view *Op, subject string) (*Op, string) {
+	if ids := wire.SubjectIDs(nil, subject, s.path, view.Name); len(ids) > 1 {
+		if i := slices.IndexFunc(s.fn.Ops, func(op Op) bool { return op.ReadOnly && op.Name == ids[0] }); i >= 0 {
+			return &s.fn.Ops[i], wire.Subject(s.path, ids[0], ids[1:]...)
+		}
+	}
+	return view, subject
 }
 
 // serveTrigger runs a trigger through the same handler as a request. Triggers have their own

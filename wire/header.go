@@ -118,11 +118,16 @@ const (
 // Optional headers of a trigger. The sends, timers and effects of custom functions set them.
 const (
 	// HeaderExpires is a time in RFC 3339 format, at most 24 hours ahead. Muster retries the trigger
-	// until then, however often it fails, and never applies it later.
+	// until then, however often it fails, and never applies it later. On a request, the header makes
+	// Muster remember the request's id for as long as that of a trigger.
 	HeaderExpires = "Muster-Expires"
 	// HeaderHops counts the sends that led to the trigger, including the trigger itself.
 	HeaderHops = "Muster-Hops"
 )
+
+// HeaderFunction names the custom function for which the registry sends a request. It is recorded as
+// the author of the change, like the source of a trigger.
+const HeaderFunction = "Muster-Function"
 
 // HopsMax is the highest value of [HeaderHops] with which a trigger is applied.
 const HopsMax = 16

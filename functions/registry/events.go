@@ -21,7 +21,10 @@ import (
 const (
 	maxEvents = 256
 	// eventOverhead is an upper bound on the encoded size of an event without its records.
-	eventOverhead = 512
+	eventOverhead = 512 + 3*wire.KeyMax
+	// maxEventDepth leaves the encoder room for the page around a record. Records of functions that were
+	// built before custom.MaxDepth may be that deep.
+	maxEventDepth = 9000
 )
 
 // bucketOf returns the bucket whose revisions are the events of a kind.
@@ -142,10 +145,13 @@ func newEvent(before, m wire.Revision, maxBytes int) custom.Event {
 		e.ID = strconv.FormatInt(m.Time.UnixNano(), 36) + "-" + strconv.FormatUint(m.Revision, 10)
 	}
 	e.Hops, _ = strconv.Atoi(m.First(wire.HeaderCEHops))
+	e.Trace = spec.TraceOf(m.Header[wire.HeaderCETraceparent])
 	isValid := func(r wire.Revision) bool { return r.Absent() || jsontext.Value(r.Value).IsValid() }
 	switch {
 	case len(before.Value)+len(m.Value) > maxBytes:
 		e.Error = "the record is too large: its states before and after the change do not fit in one NATS message"
+	case custom.DeeperThan(before.Value, maxEventDepth) || custom.DeeperThan(m.Value, maxEventDepth):
+		e.Error = "the record is nested too deeply"
 	case !isValid(before) || !isValid(m):
 		e.Error = "the record is not valid JSON"
 	default:

@@ -15,7 +15,9 @@
 package registry
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -53,7 +55,7 @@ func New(deps Deps) runtime.Function {
 		Name: wire.Registry, Version: "1.0.0", Description: "keeps track of your own functions", Added: true, Provisions: true, Replays: true,
 		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}},
 		Glance:  &spec.StatusSection{Title: "functions", More: listCommand, Ops: []string{"list"}, Optional: true, Look: summarize},
-		Ops: append([]runtime.Op{
+		Ops: slices.Concat([]runtime.Op{
 			runtime.NewOp[wire.Page, wire.CustomFunctions](runtime.Op{
 				Name: "list", Description: "list the custom functions with their replicas and problems", Command: spec.Command{Lists: "function"},
 			}, r.list),
@@ -68,7 +70,7 @@ func New(deps Deps) runtime.Function {
 			runtime.NewOp[custom.EventQuery, custom.EventPage](runtime.Op{
 				Name: custom.OpEvents, Description: "read events for a custom function's reaction, or its timers", IDs: []string{"function", "kind"}, Private: true,
 			}, r.events),
-		}, r.deadLetterOps()...),
+		}, r.deadLetterOps(), r.sendOps(), r.storageOps(), r.definitionOps(), r.sourceOps(), r.inspectOps()),
 	}
 }
 
@@ -93,12 +95,7 @@ func (r *registry) report(ctx context.Context, req *runtime.Request[custom.Repor
 	// Record the report first, so that status shows a function whose storage cannot be created.
 	now := r.now().UTC()
 	_, err := r.entries.Update(ctx, function, store.Origin{}, func(e *entry, _ uint64) (bool, error) { return true, e.record(report, now) })
-	if report.New || report.Unready {
-		if err := r.bus.Provision(ctx, function, report.New); err != nil {
-			return nil, err
-		}
-	}
-	return struct{}{}, err
+	return struct{}{}, cmp.Or(r.afterReport(ctx, function, req), err)
 }
 
 func (r *registry) remove(ctx context.Context, req *runtime.Request[struct{}]) (any, error) {

@@ -77,6 +77,13 @@ const jobsSuffix = "_jobs"
 // permission to trigger the ops of any custom function, which have one key, does not cover jobs.
 func JobKeys(key string) []string { return []string{"for", key} }
 
+// ReadSubject returns the second subject of a read-only op. Readers may use it for any function,
+// because it reaches no op that changes a record.
+func ReadSubject(function, op, token string) string { return wire.Subject(function, "view", op, token) }
+
+// Source returns the CloudEvents source of a function's sends.
+func Source(function string) string { return wire.EventSource("fn/" + function) }
+
 // IsQueue reports whether name, from the subject of a trigger, may be that of a custom function or
 // of its jobs.
 func IsQueue(name string) bool { return CheckName(strings.TrimSuffix(name, jobsSuffix)) == nil }

@@ -14,7 +14,29 @@ import (
 const (
 	OpReport = "report" // a [Report], answered with an empty object
 	OpEvents = "events" // an [EventQuery], answered with an [EventPage]
+	OpSend   = "send"   // a [Send], answered with the reply of its target
 )
+
+// ServiceSubject returns the subject on which a function requests one of the registry's private ops.
+func ServiceSubject(op, function string) string { return wire.Subject(wire.Registry, op, function) }
+
+// SendSubject returns the subject on which a function has the registry request an op of target.
+func SendSubject(function, target, op string) string {
+	return wire.Subject(wire.Registry, OpSend, function, target, op)
+}
+
+// SendReplies begins the subjects on which the registry receives the replies to such requests. It is
+// within [AdminReplies], and no admin's name begins with an underscore.
+const SendReplies = wire.InboxDefault + "." + wire.Functions + ".admin._registry."
+
+// Send is a send whose reply the function awaits.
+type Send struct {
+	ID      string   `json:"id"`   // the request id
+	Keys    []string `json:"keys"` // as tokens
+	Body    []byte   `json:"body"`
+	Hops    int      `json:"hops,omitzero"`
+	Expires string   `json:"expires"` // see [wire.HeaderExpires]
+}
 
 // ReportSubject returns the subject of a function's reports.
 func ReportSubject(function string) string { return wire.Subject(wire.Registry, OpReport, function) }
@@ -89,6 +111,8 @@ type Event struct {
 	ID   string `json:"id"`
 	Key  string `json:"key"`
 	Hops int    `json:"hops,omitzero"`
+	// Trace is the W3C traceparent of the change.
+	Trace string `json:"trace,omitzero"`
 	Transition
 	Error string `json:"error,omitzero"` // why Transition is empty
 }

@@ -15,7 +15,20 @@ const (
 	TimerPrefix = "_timer."
 	// TimerKeys matches the keys of all timers.
 	TimerKeys = TimerPrefix + "*.*"
+
+	// SchedulePrefix starts the key that holds a schedule's next [Tick]. The schedule's id follows.
+	SchedulePrefix = "_schedule."
+	// ScheduleKeys matches those keys.
+	ScheduleKeys = SchedulePrefix + "*"
 )
+
+// Tick is the next run of a schedule.
+type Tick struct {
+	When string    `json:"when"` // the schedule, as its author wrote it
+	Op   string    `json:"op"`
+	Key  string    `json:"key"` // as typed
+	Due  time.Time `json:"due"`
+}
 
 // TimerPage holds consecutive revisions of a function's timers. It never shows that there are no
 // more: only the bucket's leader knows that.

@@ -59,6 +59,13 @@ type Function struct {
 	// Jobs are ops of a custom function that only triggers can request. They have their own consumer.
 	Jobs []Op
 
+	// PrivateOps are like Jobs, but share the consumer of Ops, so that slow jobs do not delay them.
+	PrivateOps []Op
+
+	// Postponed, if not nil, is called with each trigger of a custom function that is retried because
+	// this build does not know its op or its fields. Another build may.
+	Postponed func(in *Inbound, reason *wire.Error)
+
 	// Provisions means that the function creates and reads the streams of custom functions.
 	Provisions bool
 

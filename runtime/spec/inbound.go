@@ -1,9 +1,11 @@
 package spec
 
 import (
+	"cmp"
 	"maps"
 	"net/textproto"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -101,6 +103,11 @@ func (in *Inbound) Parse(function string, op *Op) error {
 		}
 		in.Timeout = min(d, timeoutMax)
 	}
+	in.Timeout = cmp.Or(op.Timeout, in.Timeout)
+	if hops := in.First(wire.HeaderHops); hops != "" && !in.Trigger { // a send that the registry requests
+		n, _ := strconv.ParseUint(hops, 10, 8) // 0 if it is malformed
+		in.Hops = int(n)
+	}
 	if v, ok := in.Header[wire.HeaderRequestID]; ok {
 		if len(v) != 1 || !wire.ValidRequestID(v[0]) {
 			return wire.Invalid(wire.HeaderRequestID, "%s must be 1 to 64 letters, digits, - or _", wire.HeaderRequestID)
@@ -115,14 +122,8 @@ func (in *Inbound) Parse(function string, op *Op) error {
 		return wire.Errorf(wire.UnsupportedAPIVersion, "%s must be 1 or 2", wire.HeaderAPIVersion)
 	}
 	in.ids = wire.SubjectIDs(in.idsBuf[:0], in.Subject, function, op.Name)
-	if len(in.ids) != len(op.IDs) {
-		return wire.Invalid("subject", "the subject must be %s, each name matching %s",
-			wire.Subject(function, op.Name, angleBracketed(op.IDs)...), wire.NamePattern)
-	}
-	for i, id := range in.ids {
-		if err := wire.CheckName(op.IDs[i], id); err != nil {
-			return err
-		}
+	if err := checkIDs(function, op, in.ids); err != nil {
+		return err
 	}
 	limit := payload.Max
 	if op.TakesRaw() {
@@ -131,6 +132,28 @@ func (in *Inbound) Parse(function string, op *Op) error {
 	if len(in.Data) > limit {
 		return wire.Errorf(wire.TooLarge, "the body is %d bytes, the limit is %d", len(in.Data), limit).
 			With("size", len(in.Data)).With("limit", limit)
+	}
+	return nil
+}
+
+// checkIDs validates the tokens that follow the op in a subject.
+func checkIDs(function string, op *Op, ids []string) error {
+	names := len(op.IDs)
+	if op.TextKey && len(ids) >= names {
+		names--
+		key := strings.Join(ids[names:], ".")
+		if _, ok := wire.UnescapeKey(key); !ok {
+			return cmp.Or[error](wire.CheckKey(op.IDs[names], key), wire.Invalid(op.IDs[names], "%s must be escaped in the subject: write %s", op.IDs[names], wire.EscapeKey(key)))
+		}
+	}
+	if len(ids) != len(op.IDs) {
+		return wire.Invalid("subject", "the subject must be %s, each name matching %s",
+			wire.Subject(function, op.Name, angleBracketed(op.IDs)...), wire.NamePattern)
+	}
+	for i, id := range ids[:names] {
+		if err := wire.CheckName(op.IDs[i], id); err != nil {
+			return err
+		}
 	}
 	return nil
 }

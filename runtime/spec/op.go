@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"muster/runtime/payload"
 	"muster/runtime/store"
@@ -33,6 +34,21 @@ type Op struct {
 	// NoTrigger means that an op which changes state cannot be requested by a trigger, because
 	// streams must not store its body.
 	NoTrigger bool
+
+	// The following fields are for the ops of custom functions.
+
+	// TextKey means that the last of IDs is a key, escaped by [wire.EscapeKey], instead of a name.
+	TextKey bool
+	// ReadOnly means that the op is also served on the subject that readers may use.
+	ReadOnly bool
+	// Lenient means that unknown fields of the request are ignored.
+	Lenient bool
+	// WebhookSecret names the secret that signs the op's webhook deliveries; "" if it takes none.
+	WebhookSecret string
+	// Timeout, if not zero, replaces the timeout that the request asks for, and its limit.
+	Timeout time.Duration
+	// Validate, if not nil, checks the request's body before it is decoded.
+	Validate func(body []byte) error
 
 	// Required rejects a request that lacks a field which its schema lists as required.
 	Required    bool
@@ -65,6 +81,7 @@ type Request[In any] struct {
 	Origin store.Origin // the requester and idempotency key, to pass to package store with a write
 	API    int          // the API version: 1 or 2
 	Header map[string][]string
+	Caller string // see [Inbound.Caller]; set only for an op with a TextKey
 }
 
 // commonCodes are the error codes that every op can return.
@@ -122,13 +139,8 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 	if raw, isRaw := any(&r.Body).(*wire.Raw); isRaw {
 		*raw = in.Data
 	} else if !cached {
-		if err := payload.Decode(in.Data, &r.Body); err != nil {
+		if err := o.decode(in.Data, &r.Body); err != nil {
 			return nil, err
-		}
-		if o.Required {
-			if err := payload.CheckRequired(in.Data, o.request); err != nil {
-				return nil, err
-			}
 		}
 		if cacheable {
 			bodyCache.Put(in.Data, r.Body)
@@ -136,7 +148,11 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 	}
 	in.Read = !o.TakesRaw() // the body is decoded, so a later InvalidRequest error comes from the handler
 	r.Origin = store.Origin{RequestID: in.RequestID, Trace: in.trace, Cause: in.Cause, Trigger: in.Trigger, Hops: in.Hops}
+	if o.TextKey {
+		r.Caller = in.Caller()
+	}
 	if o.Changes {
+		r.Origin.Lasting = in.Header[wire.HeaderExpires] != nil
 		r.Origin.By = in.Author()
 		if in.By == "" && (strings.HasPrefix(r.Origin.By, wire.ByRollout) || strings.HasPrefix(r.Origin.By, wire.ByApp)) {
 			r.Origin.Cause = r.Origin.By
@@ -154,6 +170,26 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 		}
 	}
 	return r, nil
+}
+
+// Check returns an error if the op would reject a request's body as malformed.
+func (o *Op) Check(body []byte) error { return o.decode(body, reflect.New(o.request).Interface()) }
+
+func (o *Op) decode(body []byte, into any) (err error) {
+	if o.Validate != nil {
+		if err := o.Validate(body); err != nil {
+			return err
+		}
+	}
+	if o.Lenient {
+		err = payload.DecodeLenient(body, into)
+	} else {
+		err = payload.Decode(body, into)
+	}
+	if err == nil && o.Required {
+		err = payload.CheckRequired(body, o.request)
+	}
+	return err
 }
 
 // maxCachedBody is the size in bytes up to which decoded bodies are cached. Larger bodies are

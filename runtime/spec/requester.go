@@ -26,11 +26,9 @@ func (in *Inbound) Author() string {
 	if in.By != "" {
 		return in.By
 	}
-	// The server sets the header when a request crosses between accounts. It then also replaces the
-	// reply subject with one that no client may use.
-	if sender := SenderOf(in.Header); sender != "" && strings.HasPrefix(in.Reply, importedReply) {
-		return sender
-	} else if sender != "" {
+	if caller := in.Caller(); caller != "" {
+		return caller
+	} else if sender := SenderOf(in.Header); sender != "" {
 		return wire.ByUnverified + sender
 	}
 	// The store combines only changes by the same author into one write, so these names also keep a
@@ -39,6 +37,8 @@ func (in *Inbound) Author() string {
 		return wire.ByRollout + name
 	} else if name := in.First(wire.HeaderApp); name != "" && wire.ValidName(name) {
 		return wire.ByApp + name
+	} else if name := in.First(wire.HeaderFunction); name != "" && wire.ValidName(name) {
+		return wire.ByTrigger + custom.Source(name)
 	}
 	if rest, isAdmin := strings.CutPrefix(in.Reply, adminInbox); isAdmin {
 		if name, _, _ := strings.Cut(rest, "."); wire.ValidName(name) {
@@ -46,6 +46,16 @@ func (in *Inbound) Author() string {
 		}
 	}
 	return ""
+}
+
+// Caller returns the NATS user that sent the request, or "" unless NATS vouches for it. The server
+// sets the header when a request crosses between accounts. It then also replaces the reply subject with
+// one that no client may use.
+func (in *Inbound) Caller() string {
+	if !strings.HasPrefix(in.Reply, importedReply) {
+		return ""
+	}
+	return SenderOf(in.Header)
 }
 
 // Prefixes of reply subjects.

@@ -33,6 +33,11 @@ type OpSchemas struct {
 	Errors      []wire.Code        `json:"errors"`
 	Request     *jsonschema.Schema `json:"request"`
 	Reply       *jsonschema.Schema `json:"reply"`
+
+	// These fields are set only for custom functions; see [Op].
+	TextKey       bool   `json:"text_key,omitzero"`
+	ReadOnly      bool   `json:"read_only,omitzero"`
+	WebhookSecret string `json:"webhook_secret,omitzero"`
 }
 
 // SchemasOf generates the schemas of fn's ops from their Go types.
@@ -50,17 +55,19 @@ func SchemasOf(fn Function) *Schemas {
 			Description: op.Description,
 			Triggerable: op.Triggerable(),
 			Errors:      op.AllCodes(),
-			Request:     schemaOf(op.request, wire.SchemaID(fn.Name, op.Name, "request"), false),
+			Request:     schemaOf(op.request, wire.SchemaID(fn.Name, op.Name, "request"), op.Lenient),
 			Reply:       schemaOf(op.reply, wire.SchemaID(fn.Name, op.Name, "reply"), true),
+
+			TextKey: op.TextKey, ReadOnly: op.ReadOnly, WebhookSecret: op.WebhookSecret,
 		}
 	}
 	return s
 }
 
-// schemaOf generates the schema of t, which is the type of a reply if isReply is true and otherwise
-// of a request. Requests are decoded strictly, so a request schema forbids unknown fields and most
-// empty strings. A reply schema allows unknown fields, because later releases may add some.
-func schemaOf(t reflect.Type, id string, isReply bool) *jsonschema.Schema {
+// schemaOf generates the schema of t, the type of a request or a reply. Most requests are decoded
+// strictly, so their schemas forbid unknown fields and most empty strings. The schema of a reply is
+// lenient, because later releases may add fields.
+func schemaOf(t reflect.Type, id string, isLenient bool) *jsonschema.Schema {
 	if t == reflect.TypeFor[wire.Raw]() {
 		return &jsonschema.Schema{ID: jsonschema.ID(id), Version: jsonschema.Version, Type: "string", ContentMediaType: "application/octet-stream"}
 	}
@@ -72,10 +79,10 @@ func schemaOf(t reflect.Type, id string, isReply bool) *jsonschema.Schema {
 		expanded[t] = true
 		return customMarshalerSchema(t)
 	}
-	r := &jsonschema.Reflector{Anonymous: true, DoNotReference: true, AllowAdditionalProperties: isReply, Mapper: mapper}
+	r := &jsonschema.Reflector{Anonymous: true, DoNotReference: true, AllowAdditionalProperties: isLenient, Mapper: mapper}
 	s := r.ReflectFromType(t)
 	s.ID = jsonschema.ID(id)
-	if !isReply {
+	if !isLenient {
 		payload.AdjustSchema(s, t) // forbids empty optional strings
 	}
 	return s

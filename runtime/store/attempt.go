@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -90,7 +91,7 @@ func (a *attempt[D]) beforeSend() error {
 
 // documentEntry returns the entry that stores p's document, or the tombstone that deletes it.
 func (s *Store[D]) documentEntry(key, writeID string, p pendingWrite[D]) Entry {
-	e := Entry{Key: key, Value: p.value, Header: s.eventHeaders(key, writeID, p.base.last, p.group), Follows: p.base.last}
+	e := Entry{Key: key, Value: p.value, Header: s.eventHeaders(key, writeID, p.base.last, p.time, p.group), Follows: p.base.last}
 	for name, value := range p.group[0].decision.Header {
 		e.Header[name] = []string{value}
 	}
@@ -223,9 +224,9 @@ func (s *Store[D]) readStatus(a *attempt[D], deadline time.Time) (uint64, writeS
 }
 
 // eventHeaders returns the headers of a new revision, which form a CloudEvent in binary mode whose
-// id is writeID. previous is the write's base. The user, request id, cause, trace and hops are
+// id is writeID. previous is the write's base, and at its time if not zero. The user, request id, cause, trace and hops are
 // those of the first change in the group that modified the document.
-func (s *Store[D]) eventHeaders(key, writeID string, previous uint64, group []*waiter[D]) map[string][]string {
+func (s *Store[D]) eventHeaders(key, writeID string, previous uint64, at time.Time, group []*waiter[D]) map[string][]string {
 	if s.cfg.EventType == "" { // not an event: only the headers needed to recognize the write later
 		return map[string][]string{
 			wire.HeaderCEID: {writeID}, wire.HeaderCEPrevious: {strconv.FormatUint(previous, 10)},
@@ -236,8 +237,11 @@ func (s *Store[D]) eventHeaders(key, writeID string, previous uint64, group []*w
 	h.set(wire.HeaderCEID, writeID)
 	h.set(wire.HeaderCESource, wire.EventSource(s.log.Bucket()))
 	h.set(wire.HeaderCEType, s.cfg.EventType)
+	if typed, ok := wire.UnescapeKey(key); ok {
+		key = wire.EncodeHeader(typed)
+	}
 	h.set(wire.HeaderCESubject, key)
-	h.set(wire.HeaderCETime, s.cfg.Now().UTC().Format(time.RFC3339Nano))
+	h.set(wire.HeaderCETime, cmp.Or(at, s.cfg.Now()).UTC().Format(time.RFC3339Nano))
 	h.set(wire.HeaderCEDataContentType, wire.ContentTypeJSON)
 	h.set(wire.HeaderCEPrevious, strconv.FormatUint(previous, 10))
 	changes := 0

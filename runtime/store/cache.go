@@ -27,6 +27,7 @@ type cachedDoc[D any] struct {
 	doc      D
 	size     int       // encoded size in bytes
 	time     time.Time // when the document was stored; by the local clock if this process wrote it
+	changed  time.Time // see [Position.Time]
 	writeID  string    // id of the write; needed because a recreated bucket reuses revision numbers
 	epoch    uint64    // [Log.Epoch] at the time of the read; changes on a disconnect or when the bucket is recreated
 	backlog  backlog   // revisions of the key, up to last, that the events stream may not have read yet
@@ -127,7 +128,7 @@ const entryOverhead = 256
 // have been obtained before rev was read.
 func (s *Store[D]) decodeAndCache(rev Revision, epoch uint64) (*cachedDoc[D], error) {
 	if rev.Absent() {
-		return &cachedDoc[D]{last: rev.Revision, doc: s.codec.New(), epoch: epoch}, nil
+		return &cachedDoc[D]{last: rev.Revision, doc: s.codec.New(), changed: changeTime(rev), epoch: epoch}, nil
 	}
 	writeID := rev.First(wire.HeaderCEID)
 	if cached := s.cache.get(rev.Key, epoch); cached != nil && cached.revision == rev.Revision && cached.writeID == writeID && writeID != "" {
@@ -139,7 +140,7 @@ func (s *Store[D]) decodeAndCache(rev Revision, epoch uint64) (*cachedDoc[D], er
 	}
 	cached := &cachedDoc[D]{
 		last: rev.Revision, revision: rev.Revision, previous: previousOf(rev), doc: doc, size: len(rev.Value),
-		time: rev.Time, writeID: writeID, epoch: epoch,
+		time: rev.Time, changed: changeTime(rev), writeID: writeID, epoch: epoch,
 	}
 	if earlier := s.cache.getIncludingStale(rev.Key, epoch); earlier != nil && cached.previous != 0 && earlier.backlog.last == cached.previous {
 		// rev directly follows the last revision that the earlier backlog counts, so add rev to it.
@@ -147,6 +148,16 @@ func (s *Store[D]) decodeAndCache(rev Revision, epoch uint64) (*cachedDoc[D], er
 	}
 	s.cache.put(rev.Key, cached)
 	return cached, nil
+}
+
+// changeTime returns the later of the times at which rev was decided and stored. It ignores a writer's
+// time that is implausible, because older releases take it from their own clocks.
+func changeTime(rev Revision) time.Time {
+	const maxAhead = 5 * time.Second
+	if decided, err := time.Parse(time.RFC3339Nano, rev.First(wire.HeaderCETime)); err == nil && decided.After(rev.Time) && decided.Sub(rev.Time) < maxAhead {
+		return decided
+	}
+	return rev.Time
 }
 
 // Corrupt returns the error for a stored revision that cannot be decoded.

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -202,7 +203,7 @@ func (s *Store[D]) finishWrite(a *attempt[D], revision uint64, err error) []*wai
 	}
 	next := &cachedDoc[D]{
 		last: revision, revision: revision, doc: a.doc, size: len(a.value),
-		time: s.cfg.Now(), writeID: a.writeID, epoch: a.base.epoch, backlog: s.backlogAfterWrite(a.base, revision),
+		time: cmp.Or(a.time, s.cfg.Now()), changed: a.time, writeID: a.writeID, epoch: a.base.epoch, backlog: s.backlogAfterWrite(a.base, revision),
 	}
 	if a.removed {
 		next.revision = 0 // the write deleted the document; last remains the tombstone's revision

@@ -76,7 +76,7 @@ func (w *waiter[D]) needsIdempotencyRecord() bool {
 
 func (s *Store[D]) idempotencyEntry(o Origin, rec idempotencyRecord) Entry {
 	e := Entry{Key: o.MemoKey, Value: rec.encode(), TTL: s.cfg.MemoTTL}
-	if o.Trigger {
+	if o.Trigger || o.Lasting {
 		e.TTL = TriggerIdempotencyTTL
 	}
 	return e

@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"sync"
+	"time"
 )
 
 // pendingWrite is the result of applying the changes of a group of waiters to one document, before
@@ -15,6 +16,7 @@ type pendingWrite[D any] struct {
 	value   []byte        // doc encoded; nil if it is unchanged or deleted
 	removed bool          // the last change that modified the document deleted it
 	with    []Entry       // other keys that the changes write
+	time    time.Time     // the latest [Decision.Time] of the changes; zero if they have none
 	rebuilt bool          // it replaces a write that contained the change of a caller who stopped waiting
 }
 
@@ -30,6 +32,7 @@ func (s *Store[D]) prepare(base *cachedDoc[D], group []*waiter[D]) pendingWrite[
 	for _, w := range p.group {
 		if w.decide != nil && w.modifiesDoc() {
 			p.removed, p.with = w.decision.Removed, append(p.with, w.decision.With...)
+			p.time = w.decision.Time
 		}
 	}
 	switch p.with = lastOfEachKey(p.with); {
@@ -90,6 +93,7 @@ func (p pendingWrite[D]) newestDependency() uint64 {
 // its body differs.
 func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, changed bool) {
 	doc = s.codec.Clone(base.doc)
+	changedAt := base.changed
 	var byRequest map[string]*waiter[D] // first waiter for each idempotency key
 	for _, w := range group {
 		w.changed, w.rejection, w.duplicateOf = false, w.panicErr, nil // clear the outcome of any earlier attempt
@@ -110,11 +114,16 @@ func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, 
 			}
 			byRequest[k] = w
 		}
-		w.panicErr = CatchPanic(func() error { w.apply(doc, base); return nil })
+		w.panicErr = CatchPanic(func() error { w.apply(doc, base, changedAt); return nil })
 		if w.panicErr != nil {
 			return s.applyChanges(base, group) // doc may be half modified, so start over without this change
 		}
-		changed = changed || w.changed && w.rejection == nil
+		if w.modifiesDoc() {
+			changed = true
+			if w.decision.Time.After(changedAt) {
+				changedAt = w.decision.Time
+			}
+		}
 	}
 	return doc, changed
 }

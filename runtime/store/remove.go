@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/nats-io/nuid"
 
@@ -18,7 +19,7 @@ import (
 // published as a CloudEvent; that event has no data. origin describes the request, for the event's
 // headers.
 func (s *Store[D]) RemoveAt(ctx context.Context, key string, revision uint64, origin Origin) (removed bool, err error) {
-	header := s.eventHeaders(key, s.cfg.NewID(), revision, []*waiter[D]{{origin: origin, changed: true}})
+	header := s.eventHeaders(key, s.cfg.NewID(), revision, time.Time{}, []*waiter[D]{{origin: origin, changed: true}})
 	markDeleted(header)
 	return writeMarker(ctx, s.log, Entry{Key: key, Header: header, Follows: revision})
 }

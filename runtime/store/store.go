@@ -79,6 +79,7 @@ type Origin struct {
 	Cause     string // CloudEvents id of the trigger; empty for an ordinary request
 	Trace     string // W3C traceparent
 	Trigger   bool   // the request is a trigger, so its idempotency record lasts [TriggerIdempotencyTTL]
+	Lasting   bool   // the idempotency record lasts as long, although the request is no trigger
 	Hops      int    // see [wire.HeaderHops]
 
 	// Note, if not nil, points to a variable in which the change function stores additional result
@@ -199,6 +200,10 @@ func (s *Store[D]) UpdateThen(ctx context.Context, key string, origin Origin, ch
 type Position struct {
 	Revision uint64 // revision of the document; 0 if the key is absent
 	Last     uint64 // latest revision of the key: the document's, or that of the tombstone that deleted it
+
+	// Time is that of the key's latest change, by the server's clock; zero if there is none. It is at least
+	// the [Decision.Time] of every earlier change.
+	Time time.Time
 }
 
 // Decision is what the callback of [Store.UpdateAlone] or [Store.DecideThen] wants done with a
@@ -210,6 +215,7 @@ type Decision struct {
 	With    []Entry           // other keys to write atomically with the document; a conflict on any causes a retry
 
 	MarkerTTL time.Duration // lifetime of the tombstone if Removed is set; 0 for no expiry
+	Time      time.Time     // of the change, by the server's clock; zero for the local time of the write
 }
 
 // UpdateAlone is like [Store.Update], for a change that has to read other data before it can

@@ -50,12 +50,13 @@ type waiter[D any] struct {
 }
 
 // apply runs the waiter's change on doc, a copy of base's document, and records the result in w.
-func (w *waiter[D]) apply(doc D, base *cachedDoc[D]) {
+// changed is the time of the latest change to doc.
+func (w *waiter[D]) apply(doc D, base *cachedDoc[D], changed time.Time) {
 	if w.decide == nil {
 		w.changed, w.rejection = w.change(doc, base.revision)
 		return
 	}
-	w.decision, w.rejection = w.decide(doc, Position{Revision: base.revision, Last: base.last})
+	w.decision, w.rejection = w.decide(doc, Position{Revision: base.revision, Last: base.last, Time: changed})
 	w.changed = w.decision.Changed || w.decision.Removed
 }
 

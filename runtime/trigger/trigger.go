@@ -66,8 +66,8 @@ type Triggers struct {
 // Counts holds the number of deliveries by outcome.
 type Counts struct{ Applied, Retried, Dead atomic.Uint64 }
 
-// Delivery is one delivery of a trigger. Its handler must call either [Delivery.Succeed] or
-// [Delivery.Fail], exactly once.
+// Delivery is one delivery of a trigger. Its handler must call one of [Delivery.Succeed],
+// [Delivery.Fail] and [Delivery.Postpone], exactly once.
 type Delivery struct {
 	*queue.Message
 	triggers *Triggers
@@ -92,6 +92,9 @@ func New(fn *spec.Function, a *kv.Account, log *slog.Logger, counts *Counts, ser
 		if op := &fn.Ops[i]; op.Triggerable() {
 			t.ops[op.Name] = op
 		}
+	}
+	for i := range fn.PrivateOps {
+		t.ops[fn.PrivateOps[i].Name] = &fn.PrivateOps[i]
 	}
 	t.consumer = queue.NewDurable(t.link, t.stream, wire.StreamTriggers, ConsumerConfig(fn.Name))
 	go t.sendHeartbeats()
@@ -195,8 +198,8 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 	t.inFlight.Add(1)
 	subject, name := wire.TriggerRequest(t.fn.Name, m.Subject)
 	op := t.ops[name]
-	if op == nil {
-		d.deadLetter(wire.Invalid("subject", "%s has no op with that name that accepts triggers", t.fn.Name))
+	if op == nil && !t.fn.Custom {
+		d.deadLetter(t.errNoOp())
 		return
 	}
 	var in *spec.Inbound
@@ -216,7 +219,29 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 		d.deadLetterLater(wire.Errorf(wire.Internal, "delivered %d times, and no replica finished processing it", maxDeliveries))
 		return
 	}
+	if op == nil {
+		d.Postpone(in, t.errNoOp())
+		return
+	}
 	t.serve(op, in, d)
+}
+
+func (t *Triggers) errNoOp() *wire.Error {
+	return wire.Invalid("subject", "%s has no op with that name that accepts triggers", t.fn.Name)
+}
+
+// Postpone is like [Delivery.Fail] for a trigger that this build of a custom function does not
+// understand. The trigger is retried, because another build may run beside this one or replace it.
+func (d *Delivery) Postpone(in *spec.Inbound, e *wire.Error) {
+	if d.isLastAttempt(time.Now()) {
+		d.deadLetter(e)
+		return
+	}
+	if report := d.triggers.fn.Postponed; report != nil {
+		report(in, e)
+	}
+	d.triggers.counts.Retried.Add(1)
+	d.requeue()
 }
 
 // Succeed acknowledges the trigger. Call it only after the trigger's change is stored.

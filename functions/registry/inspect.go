@@ -1,0 +1,5 @@
+package registry
+
+import "muster/runtime"
+
+func (r *registry) inspectOps() []runtime.Op { return nil }

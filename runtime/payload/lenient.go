@@ -1,0 +1,20 @@
+package payload
+
+import (
+	"bytes"
+	"reflect"
+
+	"github.com/go-json-experiment/json"
+)
+
+// DecodeLenient is like [Decode] for a body that was not written for its op, such as that of a webhook.
+// It ignores unknown fields, and accepts null and empty strings.
+func DecodeLenient(body []byte, into any) error {
+	if !bytes.HasPrefix(bytes.TrimLeft(body, whitespace), []byte("{")) {
+		return Decode(body, into) // accepts an empty body, and explains any other
+	}
+	if err := json.Unmarshal(body, into); err != nil {
+		return Explain(err, body, 0, reflect.TypeOf(into).Elem())
+	}
+	return nil
+}
