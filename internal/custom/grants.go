@@ -12,6 +12,9 @@ import (
 type Grants struct {
 	Sends  []string `json:"sends,omitempty"`  // ops of other functions, as FUNCTION.OP
 	Events []string `json:"events,omitempty"` // kinds of events
+	// Sources are patterns of applications' subjects. A function receives their messages. This is also
+	// the only grant of a publisher, which may publish there.
+	Sources []string `json:"subjects,omitempty"`
 }
 
 // MaxGrants limits the entries of a [Grants].
@@ -21,7 +24,7 @@ const MaxGrants = 64
 var BuiltInKinds = []string{wire.EventKind(wire.EventHiveDeclared), wire.EventKind(wire.EventRackChanged), wire.EventKind(wire.EventResolved)}
 
 // IsZero reports whether g grants nothing.
-func (g Grants) IsZero() bool { return len(g.Sends)+len(g.Events) == 0 }
+func (g Grants) IsZero() bool { return len(g.Sends)+len(g.Events)+len(g.Sources) == 0 }
 
 // Check returns an error if an entry is malformed.
 func (g Grants) Check() error {
@@ -39,7 +42,7 @@ func (g Grants) Check() error {
 			return err
 		}
 	}
-	return nil
+	return CheckPatterns(g.Sources)
 }
 
 // CheckKind returns an error unless kind can be a kind of events.
@@ -58,6 +61,12 @@ func (g Grants) Subjects(function string) (all []string) {
 	}
 	for _, kind := range g.Events {
 		all = append(all, EventsSubject(function, kind))
+	}
+	for _, pattern := range g.Sources {
+		all = append(all, SubscribeSubject(function, pattern))
+	}
+	if stream := SourceStream(function); len(g.Sources) > 0 {
+		all = append(all, wire.APIStreamInfo(stream), wire.APIMessageGet(stream), wire.APIPurge(stream))
 	}
 	return all
 }
@@ -89,6 +98,9 @@ func (g Grants) Flags() string {
 	}
 	if len(g.Events) > 0 {
 		flags = append(flags, "--events "+strings.Join(g.Events, ","))
+	}
+	if len(g.Sources) > 0 {
+		flags = append(flags, "--subjects '"+strings.Join(g.Sources, ",")+"'") // quoted for the shell
 	}
 	return strings.Join(flags, " ")
 }

@@ -27,7 +27,7 @@ import (
 type User struct {
 	Add    userAdd    `cmd:"" help:"Print a token with which a hive, sled, person or program enrols."`
 	Audit  userAudit  `cmd:"" help:"List who did what, and when."`
-	Grant  userGrant  `cmd:"" help:"Replace the sends and events that a function's user is granted."`
+	Grant  userGrant  `cmd:"" help:"Replace the grants of a function's or a publisher's user."`
 	List   userList   `cmd:"" help:"List the users and the tokens that can still be used."`
 	Revoke userRevoke `cmd:"" help:"Revoke a user or a token, and close the user's connections."`
 }
@@ -67,7 +67,7 @@ func asAdmin(ctx context.Context, flags connection.Flags, action string, do func
 
 type userAdd struct {
 	connection.Flags
-	Role   string            `arg:"" help:"hive:NAME, sled:PART:SERIAL[:HIVE], operator:NAME, reader:NAME, admin:NAME, trigger:NAME, dead:NAME (deprecated), listener:NAME, function:NAME or backend:SERVICE[:NAME]. With just hive, each host enrols under its own new name."`
+	Role   string            `arg:"" help:"hive:NAME, sled:PART:SERIAL[:HIVE], operator:NAME, reader:NAME, admin:NAME, trigger:NAME, dead:NAME (deprecated), listener:NAME, function:NAME, caller:FUNCTION[:NAME], publisher:NAME or backend:SERVICE[:NAME]. With just hive, each host enrols under its own new name."`
 	Uses   int               `default:"1" placeholder:"N" help:"Number of hosts that may enrol with the token, for the role hive without a name (default ${default})."`
 	Labels map[string]string `mapsep:"," placeholder:"KEY=VALUE,..." help:"Labels that a hive gets when it enrols."`
 	grantFlags
@@ -101,13 +101,14 @@ func (c userAdd) Run(ctx context.Context, std cli.Streams) (err error) {
 }
 
 type grantFlags struct {
-	Sends  []string `placeholder:"FUNCTION.OP" help:"Ops of other functions to which a function may send."`
-	Events []string `placeholder:"KIND" help:"Events to which a function may react: hive, rack, service, or another function's name."`
+	Sends   []string `placeholder:"FUNCTION.OP" help:"Ops of other functions to which a function may send."`
+	Events  []string `placeholder:"KIND" help:"Events to which a function may react: hive, rack, service, or another function's name."`
+	Sources []string `name:"subjects" placeholder:"SUBJECT" help:"Subjects of an application, such as 'git.push.*', to which a function may subscribe or a publisher may publish."`
 }
 
 type userGrant struct {
 	connection.Flags
-	Role string `arg:"" help:"The function's user, such as function:ipam."`
+	Role string `arg:"" help:"The user, such as function:ipam or publisher:git."`
 	grantFlags
 }
 
