@@ -10,7 +10,7 @@
 //   - [File] and [Secret] store what agents' configs refer to.
 //   - [Resolve] provides service discovery.
 //   - [Join] adds racks to the fleet.
-//   - [Registry] lists the custom functions, which [Call] calls, and manages dead letters.
+//   - [Registry] inspects the custom functions, which [Call] and [Read] call, and manages dead letters.
 //
 // For example, this call declares that the agent "web" should run on the hive "h1":
 //
@@ -85,13 +85,18 @@ func call[Reply any](ctx context.Context, f function, op string, body any, ids .
 			return nil, err
 		}
 	}
+	return send[Reply](ctx, f, op, wire.Subject(f.name, op, ids...), body)
+}
+
+// send sends body to subject, which addresses an op of f, and decodes the reply.
+func send[Reply any](ctx context.Context, f function, op, subject string, body any) (*Reply, error) {
 	var header map[string]string
 	if id, ok := ctx.Value(requestIDKey{}).(string); ok {
 		header = map[string]string{wire.HeaderRequestID: id}
 		ctx = resend.Allow(ctx, f.name+"."+op)
 	}
 	reply := new(Reply)
-	if err := ask.Send(ctx, f.nc, wire.Subject(f.name, op, ids...), header, body, reply); err != nil {
+	if err := ask.Send(ctx, f.nc, subject, header, body, reply); err != nil {
 		return nil, err
 	}
 	return reply, nil

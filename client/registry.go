@@ -6,6 +6,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/custom"
+	"muster/internal/resend"
 	"muster/wire"
 )
 
@@ -19,6 +21,21 @@ func Registry(nc *nats.Conn) RegistryCalls { return RegistryCalls{function{nc, w
 // List returns one page of the custom functions, with their status.
 func (c RegistryCalls) List(ctx context.Context, page wire.Page) (*wire.CustomFunctions, error) {
 	return read[wire.CustomFunctions](ctx, c.f, "list", page)
+}
+
+// Status returns the status of one custom function, also while it is down.
+func (c RegistryCalls) Status(ctx context.Context, function string) (*wire.FunctionStatus, error) {
+	return read[wire.FunctionStatus](ctx, c.f, "status", nil, function)
+}
+
+// History returns one page of the changes to a custom function's records, newest first.
+func (c RegistryCalls) History(ctx context.Context, function string, query wire.FunctionHistoryQuery) (*wire.FunctionHistory, error) {
+	return read[wire.FunctionHistory](ctx, c.f, "history", query, function)
+}
+
+// Timers returns the timers and the ticks of a custom function that are due soonest.
+func (c RegistryCalls) Timers(ctx context.Context, function string, query wire.FunctionTimersQuery) (*wire.FunctionTimers, error) {
+	return read[wire.FunctionTimers](ctx, c.f, "timers", query, function)
 }
 
 // Remove forgets a custom function and dead-letters its triggers. The function's records stay. It
@@ -47,11 +64,25 @@ func (c RegistryCalls) Discard(ctx context.Context, number string) (*wire.DeadLe
 	return call[wire.DeadLetterRemoved](ctx, c.f, "discard", nil, number)
 }
 
-// Call calls an op of a custom function on the record with the given key. A failure is a
-// [*wire.Error], whose Code may be one that the function defines.
+// Call calls an op of a custom function on the record with the given key, which may be any text that
+// [wire.CheckKey] accepts, such as "10.0.0.7". A failure is a [*wire.Error], whose Code may be one that
+// the function defines.
 func Call[Reply, Body any](ctx context.Context, nc *nats.Conn, name, op, key string, body Body) (*Reply, error) {
-	if err := cmp.Or(wire.CheckName("function", name), wire.CheckName("op", op)); err != nil {
+	if err := checkCall(name, op, key); err != nil {
 		return nil, err
 	}
-	return call[Reply](ctx, function{nc, name}, op, body, key)
+	return send[Reply](ctx, function{nc, name}, op, wire.Subject(name, op, wire.EscapeKey(key)), body)
+}
+
+// Read is like [Call] for a read-only op. The role reader may use it, and it is resent while there is
+// no reply.
+func Read[Reply, Body any](ctx context.Context, nc *nats.Conn, name, op, key string, body Body) (*Reply, error) {
+	if err := checkCall(name, op, key); err != nil {
+		return nil, err
+	}
+	return send[Reply](resend.Allow(ctx, name+"."+op), function{nc, name}, op, custom.ReadSubject(name, op, wire.EscapeKey(key)), body)
+}
+
+func checkCall(name, op, key string) error {
+	return cmp.Or(wire.CheckName("function", name), wire.CheckName("op", op), wire.CheckKey("key", key))
 }

@@ -27,6 +27,25 @@ type CustomFunction struct {
 	Problems []string  `json:"problems"`           // empty if the function is running and healthy
 }
 
+// States of a custom function.
+const (
+	FunctionHealthy     = "healthy"
+	FunctionUnhealthy   = "unhealthy"         // it runs, and has a problem
+	FunctionSilent      = "silent"            // no replica has reported within the last 10 s
+	FunctionDeadLetters = "with_dead_letters" // it has no other problem; only in [FunctionStatus]
+)
+
+// State returns [FunctionHealthy], [FunctionUnhealthy] or [FunctionSilent].
+func (f CustomFunction) State() string {
+	switch {
+	case f.Replicas == 0:
+		return FunctionSilent
+	case len(f.Problems) > 0:
+		return FunctionUnhealthy
+	}
+	return FunctionHealthy
+}
+
 // Unregistered is the reply to registry.remove.
 type Unregistered struct {
 	Function string `json:"function"`

@@ -6,17 +6,19 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
+	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/screen"
 	"muster/wire"
 )
 
 // dead holds the subcommands of `muster dead`, which manage dead letters.
 type dead struct {
-	List    deadList    `cmd:"" help:"Print a line for each dead trigger: its number, the time of failure, its subject, the error code and the number of deliveries."`
+	List    deadList    `cmd:"" help:"Print a line for each dead trigger: its number, the time of failure, its subject, the error code, the number of deliveries, and the key if the subject escapes it."`
 	Show    deadShow    `cmd:"" help:"Print one dead trigger: its original headers, the reason for its failure, and its data."`
 	Replay  deadReplay  `cmd:"" help:"Publish dead triggers again and remove them from the list."`
 	Discard deadDiscard `cmd:"" help:"Remove dead triggers from the list without replaying them."`
@@ -45,12 +47,21 @@ func forEachDeadLetter(ctx context.Context, letters deadLetters, f func(wire.Dea
 	}
 }
 
+// typedKey returns a suffix for a line with subject: the key in which the subject ends, if that is escaped.
+func typedKey(subject string) string {
+	token := subject[strings.LastIndexByte(subject, '.')+1:]
+	if key, ok := wire.UnescapeKey(token); ok && key != token {
+		return " key " + screen.Safe(key)
+	}
+	return ""
+}
+
 type deadList struct{ connection.Flags }
 
 func (c deadList) Run(ctx context.Context, std cli.Streams) error {
 	return withDeadLetters(ctx, c.Flags, "list dead triggers", func(ctx context.Context, letters deadLetters) error {
 		return forEachDeadLetter(ctx, letters, func(l wire.DeadLetterLine) error {
-			_, err := fmt.Fprintf(std.Out, "%d %s %s %s %d\n", l.Number, l.Time.Format(time.RFC3339), screen.Safe(l.Subject), screen.Safe(l.Code), l.Deliveries)
+			_, err := fmt.Fprintf(std.Out, "%d %s %s %s %d%s\n", l.Number, l.Time.Format(time.RFC3339), screen.Safe(l.Subject), screen.Safe(l.Code), l.Deliveries, typedKey(l.Subject))
 			return err
 		})
 	})
@@ -67,14 +78,14 @@ func (c deadShow) Run(ctx context.Context, std cli.Streams) error {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(std.Out, "%s\n%s\n", screen.Safe(l.Subject), l.Time.Format(time.RFC3339))
+		fmt.Fprintf(std.Out, "%s%s\n%s\n", screen.Safe(l.Subject), typedKey(l.Subject), l.Time.Format(time.RFC3339))
 		for _, name := range slices.Sorted(maps.Keys(l.Header)) {
 			for _, value := range l.Header[name] {
 				fmt.Fprintln(std.Out, screen.Safe(name+": "+value))
 			}
 		}
-		_, err = fmt.Fprintf(std.Out, "\n%s\n", l.Data)
-		return err
+		cmdio.PrintJSON(std.Out, []byte("\n"+l.Data)) // escapes what a terminal would interpret
+		return nil
 	})
 }
 

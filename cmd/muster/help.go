@@ -43,8 +43,9 @@ var helpGroups = []helpGroup{
 	}},
 	{"Functions", []helpLine{
 		{"new", "Create a Go module for your own function"},
+		{"function", "List, inspect and retire your own functions"},
 		{"call", "Send one request and print the reply"},
-		{"registry", "List and remove your own functions"},
+		{"registry", "Call the registry, which keeps track of those functions"},
 		{"dead", "List, show, replay and discard triggers that failed"},
 	}},
 	{"Agents and services", []helpLine{

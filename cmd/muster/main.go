@@ -18,6 +18,7 @@ import (
 	"muster/cmd/muster/internal/admin"
 	"muster/cmd/muster/internal/apply"
 	"muster/cmd/muster/internal/discover"
+	"muster/cmd/muster/internal/function"
 	"muster/cmd/muster/internal/hivelist"
 	"muster/cmd/muster/internal/scaffold"
 	"muster/cmd/muster/manual"
@@ -43,6 +44,7 @@ type commands struct {
 	Login    admin.Login      `cmd:"" help:"Enrol with a token, and save a NATS context."`
 	Backup   admin.Backup     `cmd:"" help:"Write all of Muster's data to one file, while it keeps running."`
 	New      scaffold.Command `cmd:"" help:"Create a Go module for your own function."`
+	Function function.Command `cmd:"" folded:"" help:"Inspect and retire your own functions."`
 	Status   status.Command   `cmd:"" help:"Summarize the fleet's health on one screen."`
 	Register register.Command `cmd:"" help:"Keep a program registered as a backend of a service."`
 	Call     call.Command     `cmd:"" help:"Send one request and print the reply."`

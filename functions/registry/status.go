@@ -14,7 +14,15 @@ import (
 	"muster/wire"
 )
 
-const listCommand = "muster registry list"
+const listCommand = "muster function list"
+
+func statusCommand(function string) string { return "muster function status " + function }
+
+func quotaCommand(function string) string { return "muster function quota " + function + " SIZE" }
+
+func nearlyFull(f wire.CustomFunction) bool {
+	return health.Quota{Used: f.Bytes, Limit: f.MaxBytes}.NearlyFull()
+}
 
 // maxPage keeps a page within one NATS message, even if every function has the most problems.
 const maxPage = 20
@@ -69,14 +77,15 @@ func summarize(ctx context.Context, call spec.AskOp) (sum spec.Summary, err erro
 			return sum, err
 		}
 		for _, f := range page.Functions {
-			switch {
-			case len(f.Problems) == 0:
+			if len(f.Problems) == 0 {
 				healthy = append(healthy, f.Function)
-			case f.Replicas == 0:
-				sum.Add(spec.Finding{Name: f.Function, State: "silent", Since: f.LastSeen, Grade: spec.Faulty, Detail: f.Problems[0], More: listCommand})
-			default:
-				sum.Add(spec.Finding{Name: f.Function, State: "unhealthy", Grade: spec.Faulty, Detail: f.Problems[0], More: listCommand})
+				continue
 			}
+			finding := spec.Finding{Name: f.Function, State: f.State(), Grade: spec.Faulty, Detail: f.Problems[0], More: statusCommand(f.Function)}
+			if f.Replicas == 0 {
+				finding.Since = f.LastSeen
+			}
+			sum.Add(finding)
 		}
 		if query.After = page.Next; query.After == "" {
 			break

@@ -2,11 +2,13 @@ package spec
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
+	"muster/internal/custom"
 	"muster/wire"
 )
 
@@ -52,7 +54,7 @@ func AsyncAPI(fns []Function, version string) ([]byte, error) {
 		"asyncapi": "3.0.0",
 		"info": object{
 			"title": "Muster", "version": version,
-			"description": "A fleet control plane on NATS. Channel addresses are NATS subjects. Each parameter in braces is one subject token, which must match " + wire.NamePattern + ".",
+			"description": "A fleet control plane on NATS. Channel addresses are NATS subjects. Each parameter in braces is one subject token, which must match " + wire.NamePattern + " unless it is an escaped key.",
 		},
 		"defaultContentType": wire.ContentTypeJSON,
 		"channels":           d.channels,
@@ -75,10 +77,14 @@ func (d *asyncDocument) addFunction(fn *Function) {
 		if op.Triggerable() && len(fn.Instance) == 0 {
 			d.addTrigger(fn, op)
 		}
+		name := fn.Name + "." + op.Name
+		d.describeKey(op, name, "trigger."+name, "dead."+name)
 	}
 	for _, use := range fn.Buckets {
 		if use.Eventful() {
 			d.addEvent(use.Bucket)
+			hasTextKeys := slices.ContainsFunc(fn.Ops, func(op Op) bool { return op.TextKey })
+			d.describeKey(&Op{TextKey: hasTextKeys, IDs: []string{"key"}}, "event."+fn.Name)
 		}
 	}
 }
@@ -94,6 +100,21 @@ func (d *asyncDocument) addChannel(name string, address any, params []string, ti
 		messageRefs[m] = ref("components", "messages", m)
 	}
 	d.channels[name] = object{"address": address, "title": title, "parameters": parameters, "messages": messageRefs}
+}
+
+// escapedKey describes a parameter that is the result of [wire.EscapeKey].
+var escapedKey = object{
+	"description": fmt.Sprintf("a key of up to %d bytes. Each byte other than an ASCII letter, a digit, or a - or _ after the start, is written as = and two upper-case hexadecimal digits", wire.KeyMax),
+	"examples":    []string{wire.EscapeKey("10.0.0.7")},
+}
+
+// describeKey marks the parameter of op's channels as an escaped key, if it is one.
+func (d *asyncDocument) describeKey(op *Op, channels ...string) {
+	for _, name := range channels {
+		if channel, exists := d.channels[name].(object); exists && op.TextKey {
+			channel["parameters"] = object{op.IDs[0]: escapedKey}
+		}
+	}
 }
 
 // addOperation adds an operation that sends or receives messages on a channel. It returns the
@@ -134,7 +155,11 @@ func (d *asyncDocument) addRequest(fn *Function, op *Op, s OpSchemas) {
 	for _, id := range fn.Instance {
 		ids = append(ids, strings.Trim(id, "{}"))
 	}
-	d.addChannel(name, wire.Subject(fn.Path(), op.Name, braced(op.IDs)...), append(ids, op.IDs...), op.Description, request)
+	subject := wire.Subject(fn.Path(), op.Name, braced(op.IDs)...)
+	if op.ReadOnly {
+		subject = custom.ReadSubject(fn.Name, op.Name, braced(op.IDs)[0])
+	}
+	d.addChannel(name, subject, append(ids, op.IDs...), op.Description, request)
 	d.addChannel(replies, nil, nil, "The reply subject of the request", reply, "error")
 	d.addOperation(name, "receive", name, op.Description, request)["reply"] = object{
 		"channel": ref("channels", replies), "messages": channelMessageRefs(replies, []string{reply, "error"}),

@@ -3,7 +3,9 @@ package board
 import (
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"muster/cmd/muster/board/internal/pages"
@@ -52,6 +54,17 @@ func (o overview) rows(s glance.Section, rows []glance.Row) findingRows {
 
 // Links reports whether the finding with the given name has a page to link to.
 func (f findingRows) Links(name string) bool { return f.hasPages && wire.ValidName(name) }
+
+// healthyNames matches the state of a count that names the healthy functions.
+var healthyNames = regexp.MustCompile(`^healthy \(([a-z0-9, -]+)\)$`)
+
+// HealthyNames returns the objects that a count of s names, if they have pages to link to.
+func (o overview) HealthyNames(s glance.Section, state string) []string {
+	if m := healthyNames.FindStringSubmatch(state); m != nil && slices.Contains(o.Kinds, pages.Kind(s.Title)) {
+		return strings.Split(m[1], ", ")
+	}
+	return nil
+}
 
 // serveOverview serves the whole page, from a summary that is at most a quarter of
 // glance.PollInterval old.

@@ -125,6 +125,9 @@ func (c *opCommand) configure(function string, op spec.Op) {
 	for _, id := range op.IDs {
 		tags := []string{"arg", "", "name", id}
 		help := "Name of the " + id + "."
+		if op.TextKey {
+			help = fmt.Sprintf("Key of the record: any text of up to %d bytes. If it begins with a hyphen, put it last, after --.", wire.KeyMax)
+		}
 		if c.acceptsManyHives() { // the first parameter is a hive, which --hives or --select can replace
 			tags = append(tags, "optional", "")
 			if id == hiveID {

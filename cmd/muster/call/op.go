@@ -23,6 +23,7 @@ import (
 	"muster/cmd/muster/internal/caller"
 	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/screen"
+	"muster/internal/custom"
 	"muster/runtime/payload"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -126,8 +127,19 @@ func (c *opCommand) send(ctx context.Context, client *caller.Client, ids []strin
 	if c.op.TakesRaw() {
 		data = c.raw
 	}
-	response, err := client.Send(ctx, wire.Subject(c.function, c.op.Name, ids...), data)
+	response, err := client.Send(ctx, c.subject(ids), data)
 	return translateRackError(c.File, data, response), err
+}
+
+// subject returns the subject of a request with the given arguments.
+func (c *opCommand) subject(ids []string) string {
+	if c.op.TextKey {
+		ids = []string{wire.EscapeKey(ids[0])}
+	}
+	if c.op.ReadOnly {
+		return custom.ReadSubject(c.function, c.op.Name, ids[0])
+	}
+	return wire.Subject(c.function, c.op.Name, ids...)
 }
 
 // subjectNames validates and returns the positional arguments. With --hives or --select, the first
@@ -148,12 +160,23 @@ func (c *opCommand) subjectNames() (ids []string, err error) {
 	case len(ids) < len(expected):
 		return nil, cmdio.UsageErrorf("expected \"<%s>\"\nSee: muster %s %s --help", strings.Join(expected[len(ids):], "> <"), c.function, c.aliases.display(c.op.Name))
 	}
+	check := checkName
+	if c.op.TextKey {
+		check = checkKey
+	}
 	for i, id := range ids {
-		if err := checkName(expected[i], id); err != nil {
+		if err := check(expected[i], id); err != nil {
 			return nil, err
 		}
 	}
 	return ids, nil
+}
+
+func checkKey(kind, key string) error {
+	if err := wire.CheckKey(kind, key); err != nil {
+		return cli.Exit(cli.Refused, fmt.Errorf("%.80q: %s", key, wire.AsError(err).Message))
+	}
+	return nil
 }
 
 // checkName rejects a name that is not a valid subject token. A name with a dot, for example, would

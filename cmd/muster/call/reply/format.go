@@ -124,7 +124,7 @@ func (v View) formatValue(n node) string {
 		return v.formatComposite(n)
 	}
 	text := n.text()
-	if n.isMapEntry {
+	if n.isMapEntry || n.isField("key") { // a key may look like a time
 		return text
 	}
 	if n.isField("why", "state", "status") && text == wire.HiveOff {

@@ -2,6 +2,7 @@ package reply
 
 import (
 	"bytes"
+	stdjson "encoding/json"
 	"reflect"
 	"slices"
 
@@ -24,13 +25,13 @@ type node struct {
 const maxDepth = 12
 
 // parse fills in the children of n from n.raw, down to depth levels, and leaves out the fields
-// named in omit. A "config" field holds arbitrary user data and is not parsed.
+// named in omit. A "config" field and a [stdjson.RawMessage] hold arbitrary user data, and are not parsed.
 //
 // t is the Go type of the value, and distinguishes maps from structs. If t is nil, as for a field
 // that a newer server has added, an object is treated as a struct.
 func parse(n node, t reflect.Type, omit []string, depth int) node {
 	kind := n.raw.Kind()
-	if kind != '{' && kind != '[' || n.isField("config") || depth == 0 {
+	if kind != '{' && kind != '[' || n.isField("config") || t == reflect.TypeFor[stdjson.RawMessage]() || depth == 0 {
 		return n
 	}
 	// A reply shows a malformed agent as it was stored, so names may repeat.

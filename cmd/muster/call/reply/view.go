@@ -10,6 +10,7 @@ package reply
 import (
 	"fmt"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -104,9 +105,20 @@ func (v View) render(n node) string {
 		blocks = slices.Insert(blocks, 0, v.Screen.Table(nil, summary))
 	}
 	if next := n.field("next"); v.Next != "" && !next.isZero() {
-		blocks = append(blocks, v.wrapLines("Next page: "+v.Next+" "+next.text()))
+		blocks = append(blocks, v.wrapLines("Next page: "+flagWithValue(v.Next, next.text())))
 	}
 	return strings.Join(blocks, "\n")
+}
+
+// shellWord matches the values that need no quotes in a shell, and do not look like a flag.
+var shellWord = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.:=@-]*$`)
+
+// flagWithValue returns a flag in a form that is safe to paste into a shell. The value may be a key.
+func flagWithValue(flag, value string) string {
+	if shellWord.MatchString(value) {
+		return flag + " " + value
+	}
+	return flag + "='" + strings.ReplaceAll(value, "'", `'\''`) + "'"
 }
 
 // renderFields renders the fields of struct n. summary has a name and a value for each one-line

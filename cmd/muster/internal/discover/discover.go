@@ -22,6 +22,7 @@ import (
 	"muster/cmd/muster/screen"
 	"muster/internal/custom"
 	"muster/internal/resend"
+	"muster/internal/server/role"
 	"muster/internal/server/users"
 	"muster/runtime/ask"
 	"muster/runtime/spec"
@@ -51,12 +52,15 @@ func Command(ctx context.Context, name string, args []string) (spec.Function, er
 	case err == nil:
 		return fn, nil
 	case errors.Is(context.Cause(ctx), nats.ErrPermissionViolation):
-		return fn, fmt.Errorf("%s, and this NATS user may not call custom functions", unknown)
+		return fn, fmt.Errorf("%s, and this NATS user may not call a function of that name", unknown)
 	case !errors.Is(err, wire.ErrSilent):
 		return fn, cli.Exit(cli.Fault, err)
 	}
-	if known, _ := registered(ctx, nc); slices.Contains(known, name) {
-		return fn, cli.Exit(cli.Unavailable, fmt.Errorf("no replica of the function %s responds; see muster status", name))
+	silent := "no replica of the function " + name + " responds"
+	if r, err := role.ParseInbox(nc.Opts.InboxPrefix); err == nil && r.Kind == role.Caller { // it may not ask the registry
+		return fn, cli.Exit(cli.Unavailable, errors.New(silent))
+	} else if known, _ := registered(ctx, nc); slices.Contains(known, name) {
+		return fn, cli.Exit(cli.Unavailable, fmt.Errorf("%s; see muster function status %s", silent, name))
 	}
 	return fn, fmt.Errorf("%s or a running function", unknown)
 }
@@ -148,7 +152,7 @@ func functionOf(name string, schemas *spec.Schemas) (spec.Function, error) {
 		op := spec.Op{Name: opName, Description: screen.Safe(s.Description), Changes: s.Triggerable, Required: true}
 		key, hasKey := strings.CutPrefix(s.Subject, wire.Subject(name, opName, "<"))
 		if hasKey {
-			op.IDs = []string{strings.TrimSuffix(key, ">")}
+			op.IDs, op.TextKey, op.ReadOnly = []string{strings.TrimSuffix(key, ">")}, s.TextKey, s.ReadOnly
 		}
 		if custom.CheckWord(opName) != nil || hasKey && custom.CheckWord(op.IDs[0]) != nil || s.Request == nil || s.Reply == nil {
 			return fn, fmt.Errorf("the function %s describes its op %.40q in a form that this release does not know", name, opName)

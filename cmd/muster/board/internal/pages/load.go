@@ -33,6 +33,8 @@ var loaders = map[Kind]struct {
 	rollouts: {loadRollouts, loadRollout, wire.RolloutNotFound},
 	services: {loadServices, loadService, wire.ServiceNotFound},
 	racks:    {loadRacks, loadRack, wire.RackNotFound},
+
+	functions: {loadFunctions, loadFunction, wire.RecordNotFound},
 }
 
 // load builds the page of r. A missing or corrupt object is a result, so an error always means that

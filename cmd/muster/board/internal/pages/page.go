@@ -1,5 +1,5 @@
-// Package pages builds the board's pages for hives, apps, rollouts, racks and services: a list of
-// each kind, and a page for each object. Start with [ParseRoute], which validates a URL, and
+// Package pages builds the board's pages for hives, apps, rollouts, racks, services and functions: a
+// list of each kind, and a page for each object. Start with [ParseRoute], which validates a URL, and
 // [Cache], which loads the route's [Page] and shares it among viewers.
 //
 // A Page holds plain text, much of it written by users. Package board escapes and renders it.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"muster/internal/custom"
 	"muster/wire"
 )
 
@@ -21,10 +22,12 @@ const (
 	rollouts Kind = "rollouts"
 	services Kind = "services"
 	racks    Kind = "racks"
+
+	functions Kind = "functions"
 )
 
 // Kinds returns all kinds, in the order of the navigation bar.
-func Kinds() []Kind { return []Kind{apps, hives, rollouts, services, racks} }
+func Kinds() []Kind { return []Kind{apps, hives, rollouts, services, racks, functions} }
 
 // Title returns the kind with a capital letter.
 func (k Kind) Title() string { return strings.ToUpper(string(k[:1])) + string(k[1:]) }
@@ -50,6 +53,8 @@ func ParseRoute(kind Kind, name, rawQuery string) (Route, error) {
 		switch {
 		case !wire.ValidName(name):
 			return Route{}, fmt.Errorf("invalid %s name: a name has %s", kind.singular(), nameRule)
+		case kind == functions && custom.CheckName(name) != nil:
+			return Route{}, errors.New("invalid function name: it is reserved, or not made of lower-case letters, digits and inner hyphens")
 		case kind == apps && len(name) > wire.AppNameMax:
 			return Route{}, fmt.Errorf("invalid app name: it has more than %d characters", wire.AppNameMax)
 		}

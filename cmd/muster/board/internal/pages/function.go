@@ -1,0 +1,121 @@
+package pages
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/internal/health"
+	"muster/runtime/spec"
+	"muster/wire"
+)
+
+// maxTimerScan is the largest bucket, in bytes, whose timers the board lists. The registry must read
+// all of them to find the soonest, and a page is reloaded every few seconds.
+const maxTimerScan = 4 << 20
+
+func loadFunctions(ctx context.Context, src Source, r Route) (Page, error) {
+	var list wire.CustomFunctions
+	if err := src.Call(ctx, wire.Registry, "list", wire.Page{After: r.after, Limit: listRows}, &list); err != nil {
+		return Page{}, err
+	}
+	s := newList(r, list.Next, "function", "state", "replicas", "versions", "storage", "problems")
+	for _, f := range list.Functions {
+		s.addRow(link(functions, f.Function), badge(f.State(), gradeFunction(f.State())), number(f.Replicas), lines(f.Versions...), storageOf(f), lines(f.Problems...))
+	}
+	return Page{Sections: []Section{s}}, nil
+}
+
+func gradeFunction(state string) spec.Grade {
+	if state == wire.FunctionHealthy {
+		return spec.Healthy
+	}
+	return spec.Faulty
+}
+
+func storageOf(f wire.CustomFunction) Cell {
+	if f.MaxBytes == 0 {
+		return text(health.FormatBytes(f.Bytes))
+	}
+	return textf("%s of %s", health.FormatBytes(f.Bytes), health.FormatBytes(f.MaxBytes))
+}
+
+func loadFunction(ctx context.Context, src Source, r Route) (Page, error) {
+	var f wire.FunctionStatus
+	if err := src.Call(ctx, wire.Registry, "status", nil, &f, r.Name); err != nil {
+		return Page{}, err
+	}
+	p := Page{State: stateLabel(f.State), Grade: gradeFunction(f.State)}
+	summary := Section{Title: "summary"}
+	summary.addFact("state", badge(f.State, p.Grade))
+	summary.addFact("problems", lines(f.Problems...))
+	summary.addFact("replicas", number(f.Replicas))
+	if f.Replicas == 0 {
+		summary.addFact("last seen", ago(f.LastSeen))
+	}
+	summary.addFact("versions", text(strings.Join(f.Versions, ", ")))
+	summary.addFact("storage", storageOf(f.CustomFunction))
+	summary.addFact("waiting triggers", number(f.WaitingTriggers))
+	summary.addFact("waiting effects", number(f.WaitingEffects))
+	summary.addFact("dead letters", number(f.DeadLetters))
+	summary.Footer = slices.Concat(text("See:"), code(f.See))
+	p.Sections = []Section{summary}
+	if len(f.Schedules) > 0 {
+		s := Section{Title: "schedules", Columns: []string{"schedule", "op", "key", "next tick"}}
+		for _, t := range f.Schedules {
+			s.addRow(code(t.Schedule), text(t.Op), text(t.Key), dueOf(t))
+		}
+		p.Sections = append(p.Sections, s)
+	}
+	p.Sections = append(p.Sections, loadTimers(ctx, src, r.Name, f.Bytes), loadRecordChanges(ctx, src, r.Name))
+	return p, nil
+}
+
+func dueOf(t wire.FunctionTimer) Cell {
+	if t.Error != "" {
+		return badge(stateUnreadable, spec.Faulty)
+	}
+	return text(t.Due.UTC().Format(time.DateTime) + " UTC")
+}
+
+func loadTimers(ctx context.Context, src Source, function string, bucketBytes int64) Section {
+	s, command := Section{Title: "timers"}, "muster function timers "+function
+	if bucketBytes > maxTimerScan {
+		s.Footer = slices.Concat(text("The function stores too much for the board to list its timers:"), code(command))
+		return s
+	}
+	s.Columns, s.Empty = []string{"due", "key", "op", "timer or schedule"}, "No timers are waiting."
+	var list wire.FunctionTimers
+	if err := src.Call(ctx, wire.Registry, "timers", wire.FunctionTimersQuery{Limit: maxChanges}, &list, function); !hasCode(err, wire.RecordNotFound) {
+		s.err = err
+	}
+	for _, t := range list.Timers {
+		s.addRow(dueOf(t), text(t.Key), text(t.Op), text(t.Timer+t.Schedule))
+	}
+	if s.limitRows(list.Waiting, command); list.Function != "" && !list.Complete {
+		s.Empty, s.Footer = "", slices.Concat(text("Not all timers could be read in time:"), code(command))
+	}
+	return s
+}
+
+func loadRecordChanges(ctx context.Context, src Source, function string) Section {
+	s := Section{Title: "recent changes", Columns: []string{"when", "key", "who", "record"}, Empty: "No changes are stored."}
+	var history wire.FunctionHistory
+	if err := src.Call(ctx, wire.Registry, "history", wire.FunctionHistoryQuery{Limit: maxChanges}, &history, function); !hasCode(err, wire.RecordNotFound) {
+		s.err = err
+	}
+	for _, c := range history.Changes {
+		record := code(string(c.Record))
+		if c.Deleted {
+			record = text("deleted")
+		} else if c.Error != "" {
+			record = textf("the record cannot be shown (%s)", c.Error)
+		}
+		s.addRow(ago(c.Time), text(c.Key), text(c.By), record)
+	}
+	if history.Next != 0 {
+		s.Footer = slices.Concat(text("Older changes:"), code("muster function history "+function))
+	}
+	return s
+}

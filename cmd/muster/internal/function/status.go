@@ -1,0 +1,147 @@
+package function
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"muster/cmd/muster/call/reply"
+	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/caller"
+	"muster/cmd/muster/internal/cmdio"
+	"muster/cmd/muster/screen"
+	"muster/internal/health"
+	"muster/wire"
+)
+
+// list is the command `muster function list`.
+type list struct{ Flags }
+
+// Run prints the functions. It prints nothing unless it could read all of them.
+func (c list) Run(ctx context.Context, std cli.Streams) error {
+	client, err := caller.New(c.Connection, c.Timeout, nil)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	var all wire.CustomFunctions
+	for query := (wire.Page{}); ; {
+		var page wire.CustomFunctions
+		if err := client.Request(ctx, wire.Subject(wire.Registry, "list"), query, &page); err != nil {
+			return err
+		}
+		if all.Functions, query.After = append(all.Functions, page.Functions...), page.Next; page.Next == "" {
+			break
+		}
+	}
+	switch {
+	case !c.Output.UseTable(std.Out):
+		text, err := caller.Encode(all)
+		if err != nil {
+			return fmt.Errorf("encode the list of functions: %w", err)
+		}
+		cmdio.PrintJSON(std.Out, text)
+	case len(all.Functions) == 0:
+		fmt.Fprintln(std.Out, "There are no functions. To write one, run muster new function NAME.")
+	default:
+		fmt.Fprint(std.Out, listTable(screen.Of(std.Out), all.Functions))
+	}
+	return nil
+}
+
+// listTable puts the functions with problems first.
+func listTable(s screen.Screen, functions []wire.CustomFunction) string {
+	head := []string{"function", "state", "replicas", "versions", "storage"}
+	var troubled, healthy [][]screen.Cell
+	for _, f := range functions {
+		row := []screen.Cell{{Text: f.Function}, stateCell(f.State()), {Text: strconv.Itoa(f.Replicas)}, {Text: strings.Join(f.Versions, ", ")}, {Text: storage(f)}}
+		if len(f.Problems) > 0 {
+			troubled = append(troubled, append(row, screen.Cell{Text: f.Problems[0], Tone: screen.Bad}))
+		} else {
+			healthy = append(healthy, row)
+		}
+	}
+	if len(troubled) > 0 {
+		head = append(head, "problem")
+	}
+	return s.Table(head, append(troubled, healthy...))
+}
+
+func stateCell(state string) screen.Cell {
+	if state == wire.FunctionHealthy {
+		return screen.Cell{Text: state, Tone: screen.Good}
+	}
+	return screen.Cell{Text: strings.ReplaceAll(state, "_", " "), Tone: screen.Bad}
+}
+
+func storage(f wire.CustomFunction) string {
+	if f.MaxBytes == 0 {
+		return health.FormatBytes(f.Bytes)
+	}
+	return health.FormatBytes(f.Bytes) + " of " + health.FormatBytes(f.MaxBytes)
+}
+
+// status is the command `muster function status`.
+type status struct{ Named }
+
+// Help is printed by muster function status --help.
+func (status) Help() string {
+	return `A function is healthy if a replica has reported within the last 10 s, none reports a problem, and it has no dead letters. Exit codes: 0 healthy, 1 it needs attention or its state is unknown, 3 no such function, 5 NATS is unreachable.`
+}
+
+// exitUnhealthy is the exit code of `muster status` for something that needs attention or is unknown.
+const exitUnhealthy = 1
+
+// Run prints the status.
+func (c status) Run(ctx context.Context, std cli.Streams) error {
+	client, err := c.open(nil)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	if err := client.Connect(); err != nil {
+		return err
+	}
+	s, err := ask(ctx, std, c.Named, client, "status", struct{}{}, statusTable)
+	if e, ok := errors.AsType[*cli.Ended](err); ok && (e.Code == cli.Unavailable || e.Code == cli.Fault) {
+		return cli.Exit(exitUnhealthy, e.Err)
+	} else if err == nil && s.State != wire.FunctionHealthy {
+		return cli.Exit(exitUnhealthy, nil)
+	}
+	return err
+}
+
+func statusTable(s wire.FunctionStatus, v reply.View, _ []byte) string {
+	var rows [][]screen.Cell
+	add := func(label string, value screen.Cell) {
+		if value.Text != "" {
+			rows = append(rows, []screen.Cell{{Text: label, Tone: screen.Faint}, value})
+		}
+	}
+	count := func(n uint64) screen.Cell { return screen.Cell{Text: strconv.FormatUint(n, 10)} }
+	add("function", screen.Cell{Text: s.Function})
+	add("state", stateCell(s.State))
+	for _, problem := range s.Problems {
+		add("problem", screen.Cell{Text: problem, Tone: screen.Bad})
+	}
+	add("replicas", screen.Cell{Text: strconv.Itoa(s.Replicas)})
+	if s.Replicas == 0 && !s.LastSeen.IsZero() {
+		add("last seen", screen.Cell{Text: screen.Ago(v.Now.Sub(s.LastSeen))})
+	}
+	add("versions", screen.Cell{Text: strings.Join(s.Versions, ", ")})
+	add("storage", screen.Cell{Text: storage(s.CustomFunction)})
+	add("waiting triggers", count(s.WaitingTriggers))
+	add("waiting effects", count(s.WaitingEffects))
+	add("dead letters", count(s.DeadLetters))
+	for _, t := range s.Schedules {
+		text := fmt.Sprintf("%s %s at %q, due %s", t.Op, t.Key, t.Schedule, screen.Ago(v.Now.Sub(t.Due)))
+		if t.Error != "" {
+			text = "its next tick is unreadable"
+		}
+		add("schedule", screen.Cell{Text: text})
+	}
+	add("see", screen.Cell{Text: s.See})
+	return v.Screen.Table(nil, rows)
+}
