@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/reserve"
 	"muster/internal/server/users"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -87,6 +88,20 @@ func TestRoundTrip(t *testing.T) {
 			t.Errorf("last sequence %d, messages (-original +restored):\n%.2000s", stream.CachedInfo().State.LastSeq, diff)
 		}
 	})
+}
+
+func TestRestore_KeepsAQuota(t *testing.T) {
+	nc, js := startWithBucket(t)
+	config := must(js.Stream(t.Context(), bucket)).CachedInfo().Config
+	config.MaxBytes = 4 << 20
+	reserve.SetQuota(&config, 50<<20)
+	must(js.UpdateStream(t.Context(), config))
+	var backup bytes.Buffer
+	must(Write(t.Context(), &backup, nc, Cluster{}))
+	_, stream := restored(t, backup.Bytes())
+	if got, want := reserve.UsageOf(stream.CachedInfo()), (reserve.Usage{Limit: 4 << 20, Quota: 50 << 20}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
 }
 
 func TestRestore_PendingTriggersDisplaceNoDeadLetter(t *testing.T) {

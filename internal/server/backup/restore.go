@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/ctxtime"
+	"muster/internal/reserve"
 	"muster/wire"
 )
 
@@ -95,7 +96,7 @@ func (f *File) configs(settings []jetstream.StreamConfig) (all []jetstream.Strea
 			config = settings[i]
 			config.MaxAge = s.config.MaxAge
 		}
-		config.Replicas, config.Storage, config.Placement, config.Metadata = 1, jetstream.FileStorage, nil, nil
+		config.Replicas, config.Storage, config.Placement, config.Metadata = 1, jetstream.FileStorage, nil, reserve.QuotaMetadata(s.config)
 		config.MaxBytes = -1 // JetStream creates and replicates a stream only in unreserved space
 		all = append(all, config)
 	}
