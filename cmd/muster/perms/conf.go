@@ -16,7 +16,6 @@ import (
 	"github.com/synadia-io/orbit.go/natscontext"
 
 	"muster/cmd/muster/cli"
-	"muster/internal/custom"
 	"muster/internal/server/role"
 	"muster/runtime"
 )
@@ -42,17 +41,18 @@ const (
 const header = generatedMarker + "from the definitions of Muster's functions; do not edit.\n"
 
 // accountsConf returns the contents of accounts.conf. No escaping is needed: user input reaches the
-// file only as validated names, which contain no quotes, braces or dollar signs.
-func accountsConf(users []confUser, grants map[string]custom.Grants) []byte {
-	accounts := role.Accounts{JetStream: "enabled"}
+// file only as validated names and subjects, which contain no quotes, braces or dollar signs.
+func accountsConf(users []confUser, grants grantees) []byte {
+	listed := grantees{} // a user that was removed from the file loses its imports and subjects
 	for i, u := range users {
-		if u.IsCustom() {
-			accounts.Custom, accounts.Functions, users[i].Grants = true, append(accounts.Functions, u.Names[0]), grants[u.Names[0]]
+		if u.HasGrants() {
+			users[i].Grants = grants[u.User()].Grants
+			listed[u.User()] = users[i].Role
 		}
 	}
 	var b bytes.Buffer
 	b.WriteString(header + confMarker + "\n")
-	accounts.Write(&b, func(account string) { writeUsers(&b, account, users) })
+	listed.accounts().Write(&b, func(account string) { writeUsers(&b, account, users) })
 	b.WriteString("}\n")
 	return b.Bytes()
 }
@@ -132,7 +132,7 @@ func parseUsers(conf string) (map[string]confUser, error) {
 // writeConf writes accounts.conf with the existing users, the given roles, and every role that has
 // a key file in the directory --out. It creates a key for each new user, and writes a context file
 // for the nats CLI for each user whose key is in --out.
-func (c Command) writeConf(roles []role.Role, grants map[string]custom.Grants, out io.Writer) error {
+func (c Command) writeConf(roles []role.Role, grants grantees, out io.Writer) error {
 	conf, err := c.readAccountsConf()
 	if err != nil {
 		return err
@@ -142,10 +142,8 @@ func (c Command) writeConf(roles []role.Role, grants map[string]custom.Grants, o
 		return err
 	}
 	for _, u := range users {
-		if !u.IsCustom() {
-			continue
-		} else if _, isKnown := grants[u.Names[0]]; !isKnown {
-			return cli.Exit(cli.Usage, fmt.Errorf("accounts.conf has the user %s, but %s lacks its grants; restore that file, or name the role again", u.Role, grantsFile))
+		if _, isKnown := grants[u.User()]; u.HasGrants() && !isKnown {
+			return cli.Exit(cli.Usage, fmt.Errorf("accounts.conf has the user %s, but %s lacks its grants; restore that file, or name the role again", u.Role, grantsFiles[u.Kind]))
 		}
 	}
 	if err := os.MkdirAll(c.Out, 0o700); err != nil {
@@ -153,6 +151,11 @@ func (c Command) writeConf(roles []role.Role, grants map[string]custom.Grants, o
 	}
 	if roles, err = c.withExistingRoles(roles, seedSuffix); err != nil {
 		return err
+	}
+	for _, r := range roles {
+		if _, isKnown := grants[r.User()]; r.Kind == role.Publisher && !isKnown { // NATS would let it publish anywhere
+			return cli.Exit(cli.Usage, fmt.Errorf("--out has the key of %s, but %s lacks its subjects; name the role again, or delete the key", r, grantsFiles[r.Kind]))
+		}
 	}
 	var keyMoved []string // existing users whose private key is no longer in --out
 	for _, r := range roles {

@@ -16,7 +16,6 @@ import (
 	"github.com/synadia-io/orbit.go/natscontext"
 
 	"muster/cmd/muster/cli"
-	"muster/internal/custom"
 	"muster/internal/server/builtin"
 	"muster/internal/server/role"
 	"muster/internal/textfile"
@@ -32,16 +31,17 @@ const roleTag = "muster-role:"
 // scope is the permission template of a NATS scoped signing key. Every user that the key signs gets
 // exactly these permissions, so the key's holder can create users of one kind of role only.
 type scope struct {
-	name    string // role kind, "function.NAME", "backend.one", "caller.FUNCTION" or "caller.FUNCTION.one"; also names the key file
+	name    string // a role kind or a user, with ".one" for single backends and named callers; also names the key file
 	account string // NATS account of the users
 	runtime.Permissions
 }
 
-// scopeOf returns the scope whose key signs r's user. Each function has its own scope, and
-// two for its callers. For other roles, the users of a kind share a template into which the server
-// substitutes the user's name. The backend kind has two: for a whole service, and for one of its backends.
+// scopeOf returns the scope whose key signs r's user. Each function and each publisher has its own
+// scope, and the callers of a function have two. For other roles, the users of a kind share a template
+// into which the server substitutes the user's name. The backend kind has two templates: for a whole
+// service, and for one of its backends.
 func scopeOf(r role.Role) scope {
-	if r.Kind == role.Function || r.Kind == role.Caller && len(r.Names) == 1 {
+	if r.Kind == role.Function || r.Kind == role.Publisher || r.Kind == role.Caller && len(r.Names) == 1 {
 		return scope{r.User(), r.Account(), r.Permissions()}
 	}
 	if r.Kind == role.Caller { // its JWT is named FUNCTION.NAME, which only its inbox contains
@@ -78,24 +78,25 @@ func templateScope(r role.Role) scope {
 	return scope{r.Kind, r.Account(), p}
 }
 
-// allScopes returns every scope, by name. grants lists the custom functions.
-func allScopes(grants map[string]custom.Grants) map[string]scope {
+// allScopes returns every scope, by name.
+func allScopes(grants grantees) map[string]scope {
 	singleBackend := scopeOf(role.Role{Kind: role.Backend, Names: []string{"*", "*"}})
 	all := map[string]scope{singleBackend.name: singleBackend}
-	for _, fn := range slices.AppendSeq(append(builtin.Names(), role.AllFunctions), maps.Keys(grants)) {
-		s := scopeOf(role.Role{Kind: role.Function, Names: []string{fn}, Grants: grants[fn]})
-		all[s.name] = s
+	roles := slices.Collect(maps.Values(grants))
+	for _, fn := range append(builtin.Names(), role.AllFunctions) {
+		roles = append(roles, role.Role{Kind: role.Function, Names: []string{fn}})
 	}
-	for fn := range grants {
-		for _, names := range [][]string{{fn}, {fn, "*"}} {
-			s := scopeOf(role.Role{Kind: role.Caller, Names: names})
-			all[s.name] = s
-		}
+	for _, fn := range grants.accounts().Functions {
+		roles = append(roles, role.Role{Kind: role.Caller, Names: []string{fn}}, role.Role{Kind: role.Caller, Names: []string{fn, "*"}})
 	}
 	for _, kind := range role.Kinds {
-		if kind != role.Function && kind != role.Caller {
-			all[kind] = scopeOf(role.Role{Kind: kind})
+		if kind != role.Function && kind != role.Caller && kind != role.Publisher {
+			roles = append(roles, role.Role{Kind: kind})
 		}
+	}
+	for _, r := range roles {
+		s := scopeOf(r)
+		all[s.name] = s
 	}
 	return all
 }
@@ -120,7 +121,7 @@ type authority struct {
 	accounts         map[string]keyPair // by account name
 	signing          map[string]keyPair // by scope name
 
-	grants map[string]custom.Grants // by custom function; role.AccountCustom exists only if there is one
+	grants grantees // role.AccountCustom exists only if they include a function
 }
 
 // accountFiles maps each account to the base name of its key files.
@@ -139,7 +140,7 @@ func hasAuthority(dir string) bool {
 
 // openAuthority loads the keys in dir and generates any that are missing. If dir has public keys
 // but no operator key, it generates nothing, and returns an authority that can only create users.
-func openAuthority(dir string, grants map[string]custom.Grants) (a authority, err error) {
+func openAuthority(dir string, grants grantees) (a authority, err error) {
 	a.grants = grants
 	if hasAuthority(dir) && !exists(filepath.Join(dir, "operator"+seedSuffix)) {
 		return openSigningKeys(dir, grants)
@@ -155,7 +156,7 @@ func openAuthority(dir string, grants map[string]custom.Grants) (a authority, er
 	a.system = collectErr(loadOrCreateKey(filepath.Join(dir, "system"+seedSuffix), nkeys.CreateAccount))
 	a.accounts, a.signing = map[string]keyPair{}, map[string]keyPair{}
 	for account, file := range accountFiles {
-		if account != role.AccountCustom || len(grants) > 0 {
+		if account != role.AccountCustom || grants.accounts().Custom {
 			a.accounts[account] = collectErr(loadOrCreateAccountKey(filepath.Join(dir, file)))
 		}
 	}
@@ -201,7 +202,7 @@ func (a authority) loadOrCreateOperatorJWT(file string) (string, error) {
 
 // openSigningKeys returns an authority without an operator. It loads each signing key in dir whose
 // account's public key is also there.
-func openSigningKeys(dir string, grants map[string]custom.Grants) (authority, error) {
+func openSigningKeys(dir string, grants grantees) (authority, error) {
 	a := authority{accounts: map[string]keyPair{}, signing: map[string]keyPair{}}
 	for account, file := range accountFiles {
 		if public, err := textfile.Read(filepath.Join(dir, file+publicSuffix)); err == nil {
@@ -236,7 +237,7 @@ func (a authority) accountClaims(account string) (*jwt.AccountClaims, error) {
 	if err := a.addImports(c, account); err != nil {
 		return nil, err
 	}
-	for _, m := range role.Mappings(account) {
+	for _, m := range a.grants.accounts().Mappings(account) {
 		c.AddMapping(jwt.Subject(m.From), jwt.WeightedMapping{Subject: jwt.Subject(m.To)})
 	}
 	all := allScopes(a.grants)
@@ -313,7 +314,7 @@ func (a authority) newCredentials(r role.Role) ([]byte, error) {
 // writeJWT implements the "jwt" format. It writes accounts.conf if the operator key is present, and
 // credentials and a NATS context for each role. An empty roles stands for all users that already
 // have credentials in --out. Existing keys and credentials are reused.
-func (c Command) writeJWT(roles []role.Role, grants map[string]custom.Grants, out io.Writer) error {
+func (c Command) writeJWT(roles []role.Role, grants grantees, out io.Writer) error {
 	keys := filepath.Join(c.Out, "keys")
 	if c.hasAccountsConf() && !hasAuthority(keys) {
 		return cli.Exit(cli.Usage, errors.New("--out has accounts.conf but no keys directory, and new keys would lock out all users; restore the keys directory, or use another --out"))

@@ -3,7 +3,6 @@ package perms
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/nats-io/jwt/v2"
@@ -38,7 +37,7 @@ func (a authority) addImports(c *jwt.AccountClaims, account string) error {
 	var imports []role.Import
 	switch account {
 	case role.AccountOutside:
-		imports = role.Accounts{Custom: len(a.grants) > 0, Functions: slices.Sorted(maps.Keys(a.grants))}.OutsideImports()
+		imports = a.grants.accounts().OutsideImports()
 	case role.AccountCustom:
 		imports = role.CustomImports()
 	}

@@ -29,13 +29,14 @@ import (
 // configuration, and "jwt" uses NATS operator mode, in which the servers accept any user signed by
 // a trusted key.
 type Command struct {
-	Role   []string `placeholder:"ROLE" sep:"none" help:"Role of a user to create; repeatable. One of function:NAME (function:all to serve all built-in functions), operator, trigger, reader, dead (deprecated), admin (add a name for more users, as in operator:alice), backend:SERVICE (backend:SERVICE:NAME for a single backend), listener:NAME, caller:FUNCTION[:NAME], hive:NAME, sled:PART:SERIAL. Defaults to the existing users in --out, or on the first run to function:all, operator, trigger and reader."`
-	Sends  []string `placeholder:"FUNCTION.OP" help:"Ops of other functions to which the custom function in --role may send. Naming its role again replaces its --sends and --events."`
-	Events []string `placeholder:"KIND" help:"Events to which the custom function in --role may react: hive, rack, service, or another function's name."`
-	Format string   `enum:"auto,conf,jwt" default:"auto" help:"conf lists the users in the server configuration. jwt uses NATS operator mode, so users can be added without reloading the servers. auto keeps the format of --out, or uses conf (default ${default})."`
-	Out    string   `placeholder:"DIR" help:"Directory for keys, NATS contexts and accounts.conf, readable only by its owner. Later runs add users and keep existing ones, even if their keys were moved away. Without --out, the conf format prints accounts that read passwords from the server's environment."`
-	URL    string   `name:"url" placeholder:"URL" help:"Server URLs for the generated NATS contexts. Defaults to the servers and CA of the existing contexts in --out, or nats://127.0.0.1:4222."`
-	TLSCA  string   `name:"tlsca" placeholder:"FILE" help:"CA certificate of the servers, for the generated NATS contexts."`
+	Role     []string `placeholder:"ROLE" sep:"none" help:"Role of a user to create; repeatable. One of function:NAME (function:all to serve all built-in functions), operator, trigger, reader, dead (deprecated), admin (add a name for more users, as in operator:alice), backend:SERVICE (backend:SERVICE:NAME for a single backend), listener:NAME, caller:FUNCTION[:NAME], publisher:NAME, hive:NAME, sled:PART:SERIAL. Defaults to the existing users in --out, or on the first run to function:all, operator, trigger and reader."`
+	Sends    []string `placeholder:"FUNCTION.OP" help:"Ops of other functions to which the custom function in --role may send. Naming its role again replaces its --sends, --events and --subjects."`
+	Events   []string `placeholder:"KIND" help:"Events to which the custom function in --role may react: hive, rack, service, or another function's name."`
+	Subjects []string `placeholder:"SUBJECT" help:"Subjects of an application, such as 'git.push.*', to which the custom function in --role may subscribe, or the publisher in --role may publish."`
+	Format   string   `enum:"auto,conf,jwt" default:"auto" help:"conf lists the users in the server configuration. jwt uses NATS operator mode, so users can be added without reloading the servers. auto keeps the format of --out, or uses conf (default ${default})."`
+	Out      string   `placeholder:"DIR" help:"Directory for keys, NATS contexts and accounts.conf, readable only by its owner. Later runs add users and keep existing ones, even if their keys were moved away. Without --out, the conf format prints accounts that read passwords from the server's environment."`
+	URL      string   `name:"url" placeholder:"URL" help:"Server URLs for the generated NATS contexts. Defaults to the servers and CA of the existing contexts in --out, or nats://127.0.0.1:4222."`
+	TLSCA    string   `name:"tlsca" placeholder:"FILE" help:"CA certificate of the servers, for the generated NATS contexts."`
 }
 
 // Help is printed by muster perms --help.

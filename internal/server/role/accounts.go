@@ -65,9 +65,15 @@ func (a Alias) LocalSubject() string {
 // Mapping is a NATS subject mapping.
 type Mapping struct{ From, To string }
 
-func newMapping(from, to string) Mapping { return Mapping{from, strings.Replace(to, "*", "$1", 1)} }
+// newMapping maps one pattern to another with the same wildcards.
+func newMapping(from, to string) Mapping {
+	for i := range strings.Count(to, "*") {
+		to = strings.Replace(to, "*", fmt.Sprint("$", i+1), 1)
+	}
+	return Mapping{from, to}
+}
 
-// Mappings returns the subject mappings of an account.
+// Mappings returns the subject mappings that an account has in every installation.
 func Mappings(account string) (all []Mapping) {
 	switch account {
 	case AccountOutside:
@@ -126,9 +132,10 @@ func SharesSender(subject string) bool { return wire.IsRequest(subject) }
 
 // Accounts describes the accounts of one installation.
 type Accounts struct {
-	JetStream string   // the value of AccountInside's setting of that name
-	Custom    bool     // AccountCustom exists
-	Functions []string // the custom functions that callers can reach
+	JetStream string              // the value of AccountInside's setting of that name
+	Custom    bool                // AccountCustom exists
+	Functions []string            // the custom functions that callers can reach
+	Sources   map[string][]string // the subjects that are granted to each of them
 }
 
 // Write writes the accounts in the syntax of a nats-server configuration file, for the inside of its
@@ -136,7 +143,7 @@ type Accounts struct {
 func (c Accounts) Write(w io.Writer, writeUsers func(account string)) {
 	finish := func(account string) {
 		fmt.Fprintf(w, "    ]\n")
-		if mappings := Mappings(account); mappings != nil {
+		if mappings := c.Mappings(account); mappings != nil {
 			fmt.Fprintf(w, "    mappings {\n")
 			for _, m := range mappings {
 				fmt.Fprintf(w, "      %q: %q\n", m.From, m.To)
@@ -187,6 +194,7 @@ func (c Accounts) OutsideImports() (all []Import) {
 		all = append(all, Import{From: AccountInside, Subject: s, Stream: true})
 	}
 	if c.Custom {
+		all = append(all, Import{From: AccountInside, Subject: published(">")})
 		all = append(all, CallerImports(c.Functions)...)
 	}
 	return all

@@ -21,7 +21,8 @@ var update = flag.Bool("update", false, "rewrite testdata/reach.txt")
 // exampleRoles returns a role of each kind, and of each form that changes its permissions.
 func exampleRoles(t *testing.T) (all []Role) {
 	names := []string{"admin", "operator", "reader", "trigger", "dead", "hive:HIVE", "sled:PART:SERIAL", "sled:PART:SERIAL:HIVE",
-		"backend:SERVICE", "backend:SERVICE:NAME", "listener:NAME", "caller:mine", "caller:mine:NAME", "function:" + AllFunctions}
+		"backend:SERVICE", "backend:SERVICE:NAME", "listener:NAME", "caller:mine", "caller:mine:NAME", "publisher:NAME",
+		"function:" + AllFunctions}
 	for _, name := range append(builtin.Names(), "mine", "mine") {
 		names = append(names, "function:"+name)
 	}
@@ -30,9 +31,12 @@ func exampleRoles(t *testing.T) (all []Role) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if r.Kind == Publisher {
+			r.Grants.Sources = []string{"git.push.*"}
+		}
 		all = append(all, r)
 	}
-	all[len(all)-1].Grants = custom.Grants{Sends: []string{"declare.set", "other.add"}, Events: []string{"hive", "other"}}
+	all[len(all)-1].Grants = custom.Grants{Sends: []string{"declare.set", "other.add"}, Events: []string{"hive", "other"}, Sources: []string{"git.push.*"}}
 	return all
 }
 

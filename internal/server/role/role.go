@@ -24,32 +24,33 @@ type Role struct {
 	Kind  string   // one of Kinds
 	Names []string // identify the user within its kind; see roleSyntax
 
-	Grants custom.Grants // of a custom function; not part of its identity
+	Grants custom.Grants // of a custom function or a publisher; not part of its identity
 }
 
 // Role kinds.
 const (
-	Function = wire.Functions // serves one function, or all of them
-	Operator = "operator"     // sends any request
-	Trigger  = "trigger"      // publishes triggers
-	Reader   = "reader"       // sends read-only requests and subscribes to events
-	Dead     = "dead"         // deprecated: reads dead letters, and publishes any trigger
-	Admin    = "admin"        // has full access to the functions' account, for manual repairs
-	Backend  = "backend"      // registers and renews service discovery entries
-	Listener = "listener"     // reads the events stream through one durable consumer
-	Caller   = "caller"       // calls and triggers the public ops of one custom function
-	Hive     = wire.Hive
-	Sled     = wire.Sled // named by part and serial number
+	Function  = wire.Functions // serves one function, or all of them
+	Operator  = "operator"     // sends any request
+	Trigger   = "trigger"      // publishes triggers
+	Reader    = "reader"       // sends read-only requests and subscribes to events
+	Dead      = "dead"         // deprecated: reads dead letters, and publishes any trigger
+	Admin     = "admin"        // has full access to the functions' account, for manual repairs
+	Backend   = "backend"      // registers and renews service discovery entries
+	Listener  = "listener"     // reads the events stream through one durable consumer
+	Caller    = "caller"       // calls and triggers the public ops of one custom function
+	Publisher = "publisher"    // publishes to the subjects of an application that it is granted
+	Hive      = wire.Hive
+	Sled      = wire.Sled // named by part and serial number
 )
 
 // Kinds lists all role kinds.
-var Kinds = []string{Function, Operator, Trigger, Reader, Dead, Admin, Hive, Sled, Backend, Listener, Caller}
+var Kinds = []string{Function, Operator, Trigger, Reader, Dead, Admin, Hive, Sled, Backend, Listener, Caller, Publisher}
 
 // AllFunctions is the name in function:all, the role of a process that serves every function.
 const AllFunctions = "all"
 
 // roleSyntax lists the valid roles for error messages.
-const roleSyntax = "operator, trigger, reader, dead, admin (each with an optional :NAME), backend:SERVICE[:NAME], listener:NAME, caller:FUNCTION[:NAME], hive:NAME, sled:PART:SERIAL[:HIVE], function:NAME, and for muster perms function:all"
+const roleSyntax = "operator, trigger, reader, dead, admin (each with an optional :NAME), backend:SERVICE[:NAME], listener:NAME, caller:FUNCTION[:NAME], publisher:NAME, hive:NAME, sled:PART:SERIAL[:HIVE], function:NAME, and for muster perms function:all"
 
 // Parse parses a role in command-line form, such as "hive:h1".
 func Parse(s string) (Role, error) { return newRole(strings.Split(s, ":")) }
@@ -195,6 +196,8 @@ func (r Role) builtInPermissions() runtime.Permissions {
 		return spec.ListenerPermissions(r.Names[0], r.Inbox())
 	case Caller:
 		return runtime.Permissions{Subscribe: []string{r.Inbox() + ".>"}}
+	case Publisher:
+		return runtime.Permissions{Publish: publisherSubjects(r.Grants.Sources), Subscribe: []string{r.Inbox() + ".>"}}
 	case Admin:
 		return runtime.Permissions{Publish: []string{">"}, Subscribe: []string{">"}}
 	}

@@ -18,7 +18,7 @@ const (
 
 // Validate checks a request, and returns its role in canonical form.
 func (r AddRequest) Validate() (string, error) {
-	name, hasHive, isCustom := r.Role, true, false
+	name, hasHive, user := r.Role, true, role.Role{Kind: role.Hive}
 	if r.Role != AnyHive {
 		parsed, err := role.Parse(r.Role)
 		if err != nil {
@@ -26,9 +26,9 @@ func (r AddRequest) Validate() (string, error) {
 		} else if parsed.Kind == role.Function && !parsed.IsCustom() {
 			return "", refuse(Invalid, "every node runs the built-in functions, so they need no user")
 		}
-		name, hasHive, isCustom = parsed.String(), parsed.HiveName() != "", parsed.IsCustom()
+		name, hasHive, user = parsed.String(), parsed.HiveName() != "", parsed
 	}
-	if err := role.CheckGrants(r.Access); err != nil {
+	if err := user.CheckGrants(r.Access); err != nil {
 		return "", refuse(Invalid, "%v", err)
 	}
 	switch {
@@ -40,8 +40,6 @@ func (r AddRequest) Validate() (string, error) {
 		return "", refuse(Invalid, "--uses needs the role hive without a name, because each user has its own token and key")
 	case r.LifetimeSeconds < 1 || r.LifetimeSeconds > int64(MaxLifetime.Seconds()):
 		return "", refuse(Invalid, "--expires must be 1s to %.0fh", MaxLifetime.Hours())
-	case !r.Access.IsZero() && !isCustom:
-		return "", refuse(Invalid, "--sends and --events need the role of a function")
 	case len(r.Labels) > 0 && !hasHive:
 		return "", refuse(Invalid, "--labels needs the role of a hive")
 	case len(r.Labels) > wire.LabelsMax:
@@ -68,6 +66,8 @@ func (d *Directory) Add(r AddRequest, by string, now time.Time) (c Change, err e
 	}
 	if name != AnyHive {
 		if err := d.checkUnclaimed(name); err != nil {
+			return c, err
+		} else if err := d.checkSubjects(name, r.Access); err != nil {
 			return c, err
 		}
 		c.Grants = d.revokeGrants(&Revocation{Time: now, By: by}, func(g Grant) bool { return g.Role == name })
@@ -144,6 +144,8 @@ func (d *Directory) Enrol(r EnrolRequest, key string, hasRecords bool, now time.
 		return u, c, refuse(Exists, "the name %s is or was in use; choose another with --name, or get a token from: muster user add %s", r.Name, name)
 	}
 	if err := d.checkUnclaimed(name); err != nil {
+		return u, c, err
+	} else if err := d.checkSubjects(name, g.Access); err != nil { // granted since the token was created
 		return u, c, err
 	}
 	g.Used++
