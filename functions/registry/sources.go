@@ -1,5 +1,129 @@
 package registry
 
-import "muster/runtime"
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
 
-func (r *registry) sourceOps() []runtime.Op { return nil }
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/custom"
+	"muster/internal/health"
+	"muster/internal/written"
+	"muster/runtime"
+	"muster/runtime/server"
+	"muster/wire"
+)
+
+// This file manages the streams in which messages on applications' subjects wait for a function.
+
+const (
+	// sourceBytes is the initial limit of a source stream. JetStream reserves it in full.
+	sourceBytes = 8 << 20
+	// sourceDuplicates is the shortest window that JetStream allows. It compares ids across subjects, so
+	// one publisher could suppress another's messages. The function detects repeats for each subject.
+	sourceDuplicates = 100 * time.Millisecond
+
+	codeSubjectsOverlap jetstream.ErrorCode = 10065
+	// headerImported is set by the server on every request from another account.
+	headerImported = "Nats-Request-Info"
+)
+
+func (r *registry) sourceOps() []runtime.Op {
+	return []runtime.Op{
+		runtime.NewOp[custom.Subscribe, struct{}](runtime.Op{
+			Name: custom.OpSubscribe, Description: "store the messages of an application's subject for a custom function",
+			IDs: []string{"function", "pattern"}, TextKey: true, Private: true, Added: true,
+		}, r.subscribe),
+	}
+}
+
+func (r *registry) subscribe(ctx context.Context, req *runtime.Request[custom.Subscribe]) (any, error) {
+	function := req.IDs[0]
+	pattern, _ := wire.UnescapeKey(req.IDs[1]) // the runtime has checked it
+	if err := checkName(function); err != nil {
+		return nil, err
+	} else if err := custom.CheckPattern(pattern); err != nil {
+		return nil, wire.Invalid("pattern", "%v", err)
+	}
+	err := r.capture(ctx, function, true, func(captured []string) []string {
+		// With accounts, only grants direct messages to the stream, so that withdrawing one stops them.
+		if req.Header[headerImported] != nil {
+			return nil
+		}
+		return withPattern(captured, pattern, req.Body.Only)
+	})
+	if api := server.APIError(err); api != nil && api.ErrorCode == codeSubjectsOverlap {
+		return nil, wire.Invalid("pattern", "the subject %s overlaps those of another function or stream, and only one can take a message; "+
+			"find it with: nats stream ls --subject '%[1]s'", pattern)
+	}
+	return struct{}{}, err
+}
+
+// withPattern returns the patterns that a stream captures once it has taken on another. It drops those
+// that the new one replaces, and those that a non-empty only lacks.
+func withPattern(captured []string, pattern string, only []string) []string {
+	kept := slices.DeleteFunc(slices.Clone(captured), func(p string) bool {
+		return custom.Overlap(p, pattern) || len(only) > 0 && !slices.Contains(only, p)
+	})
+	return slices.Sorted(slices.Values(append(kept, pattern)))
+}
+
+// releaseSubjects lets other functions take the subjects of one that is removed. Waiting messages stay.
+func (r *registry) releaseSubjects(ctx context.Context, function string) error {
+	return r.capture(ctx, function, false, func([]string) []string { return nil })
+}
+
+// capture sets the patterns that a function's source stream captures besides its granted subjects. It
+// creates a missing stream only if create is true.
+func (r *registry) capture(ctx context.Context, function string, create bool, patterns func(captured []string) []string) error {
+	account, name, granted := r.bus.Account(), custom.SourceStream(function), custom.SourceSubject(function, ">")
+	info, err := account.Info(ctx, name)
+	if err != nil || info == nil && !create {
+		return err
+	}
+	if info != nil {
+		config := info.Config
+		captured := slices.DeleteFunc(slices.Clone(config.Subjects), func(s string) bool { return s == granted })
+		if config.Subjects = append(patterns(captured), granted); slices.Equal(config.Subjects, info.Config.Subjects) {
+			return nil
+		}
+		written.Mark(ctx)
+		_, err = account.Link().JS.UpdateStream(ctx, config)
+	} else {
+		bucket, infoErr := account.Info(ctx, wire.BucketStream(custom.Bucket(function)))
+		if infoErr != nil {
+			return infoErr
+		} else if bucket == nil {
+			return wire.Errorf(wire.Unavailable, "the function's bucket does not exist yet").With("reason", wire.BucketMissing)
+		}
+		written.Mark(ctx)
+		_, err = account.Link().MakeStream(ctx, jetstream.StreamConfig{
+			Name: name, Description: "messages that wait for a custom function",
+			Subjects: append(patterns(nil), granted), SubjectTransform: &jetstream.SubjectTransformConfig{Source: granted, Destination: ">"},
+			MaxBytes: sourceBytes, Discard: jetstream.DiscardNew, Duplicates: sourceDuplicates, Replicas: bucket.Config.Replicas,
+		})
+	}
+	if err != nil {
+		return server.AsUnavailable("stream "+name, err)
+	}
+	return nil
+}
+
+// sourceProblems reports a source stream that is nearly full. No replica may be running to report it.
+func (r *registry) sourceProblems(ctx context.Context, function string) []string {
+	name := custom.SourceStream(function)
+	info, err := r.bus.Account().Info(ctx, name)
+	if err != nil {
+		return []string{wire.AsError(err).Message}
+	} else if info == nil {
+		return nil
+	}
+	q := health.Quota{Used: int64(info.State.Bytes), Limit: max(info.Config.MaxBytes, 0)} //nolint:gosec // no stream has 2^63 bytes
+	if !q.NearlyFull() {
+		return nil
+	}
+	return []string{fmt.Sprintf("%d waiting messages fill %d%% of their stream, which refuses new ones at its limit; "+
+		"run the function, or raise the limit: nats stream edit %s --max-bytes SIZE", info.State.Msgs, int(100*q.Share()), name)}
+}

@@ -19,7 +19,6 @@ const OpSubscribe = "subscribe"
 
 // Subscribe is a replica's request for the messages of one pattern.
 type Subscribe struct {
-	Pattern string `json:"pattern"`
 	// Only, if not empty, lists all patterns of the function. The stream stops capturing any others.
 	Only []string `json:"only,omitempty"`
 }
@@ -27,11 +26,8 @@ type Subscribe struct {
 // SubscribeSubject returns the subject of a [Subscribe]. It ends in the pattern as one token, so that
 // a replica can tell from its permissions whether the pattern is granted.
 func SubscribeSubject(function, pattern string) string {
-	return wire.Subject(wire.Registry, OpSubscribe, function, patternEscapes.Replace(pattern))
+	return wire.Subject(wire.Registry, OpSubscribe, function, wire.EscapeKey(pattern))
 }
-
-// patternEscapes agrees with the escaping of keys.
-var patternEscapes = strings.NewReplacer(".", "=2E", "*", "=2A", ">", "=3E")
 
 // SourceStream returns the name of the stream in which a function's messages wait.
 func SourceStream(function string) string { return "MUSTER_IN_" + function }

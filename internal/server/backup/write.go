@@ -145,6 +145,8 @@ func listStreams(ctx context.Context, js jetstream.JetStream) (all []*jetstream.
 	rank := func(s *jetstream.StreamInfo) int {
 		if i := slices.Index(copyFirst, s.Config.Name); i >= 0 {
 			return i
+		} else if strings.HasPrefix(s.Config.Name, custom.SourceStream("")) { // its messages become triggers
+			return -1
 		} else if custom.IsEventStream(s.Config.Name) {
 			return len(copyFirst) + 1
 		}
