@@ -26,8 +26,6 @@ const (
 	sourceDuplicates = 100 * time.Millisecond
 
 	codeSubjectsOverlap jetstream.ErrorCode = 10065
-	// headerImported is set by the server on every request from another account.
-	headerImported = "Nats-Request-Info"
 )
 
 func (r *registry) sourceOps() []runtime.Op {
@@ -48,8 +46,9 @@ func (r *registry) subscribe(ctx context.Context, req *runtime.Request[custom.Su
 		return nil, wire.Invalid("pattern", "%v", err)
 	}
 	err := r.capture(ctx, function, true, func(captured []string) []string {
-		// With accounts, only grants direct messages to the stream, so that withdrawing one stops them.
-		if req.Header[headerImported] != nil {
+		// The server sets this header on a request from another account. With accounts, only grants
+		// direct messages to the stream, so that withdrawing one stops them.
+		if req.Header[wire.HeaderRequestInfo] != nil {
 			return nil
 		}
 		return withPattern(captured, pattern, req.Body.Only)
