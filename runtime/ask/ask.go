@@ -13,6 +13,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/exact"
 	"muster/internal/resend"
 	"muster/wire"
 )
@@ -77,7 +78,7 @@ func Decode(msg *nats.Msg, reply any) error {
 	case err == nil && jsontext.Value(msg.Data).Kind() != jsontext.KindBeginObject:
 		err = errors.New("not a JSON object")
 	case err == nil && reply != nil:
-		err = json.Unmarshal(msg.Data, reply)
+		err = exact.Unmarshal(msg.Data, reply)
 	}
 	if err != nil {
 		return wire.Errorf(wire.Internal, "cannot decode the reply").Because(err)

@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"math/big"
 	"reflect"
 	"strconv"
 	"strings"
@@ -194,6 +195,10 @@ func describeType(t reflect.Type) string {
 	}
 	if t == reflect.TypeFor[time.Time]() {
 		return "an RFC 3339 time, such as 2030-01-31T12:00:00Z"
+	} else if t == reflect.TypeFor[big.Int]() {
+		return "an integer"
+	} else if (t.Kind() == reflect.Slice || t.Kind() == reflect.Array) && t.Elem() == reflect.TypeFor[byte]() && t.PkgPath() == "" {
+		return "a string in base64"
 	} else if p := reflect.PointerTo(t); p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) && t.Kind() != reflect.String {
 		return "a string that is a valid " + t.Name()
 	}

@@ -92,7 +92,9 @@ func AdjustSchema(s *jsonschema.Schema, t reflect.Type) {
 			case f.Tag.Get(numbersTag) != "":
 				p.Value.Items = &jsonschema.Schema{AnyOf: []*jsonschema.Schema{{Type: "string"}, {Type: "number"}}}
 			case p.Value.Type == "string" && isOptional(f):
-				p.Value.MinLength = new(uint64(1))
+				if p.Value.MinLength == nil || *p.Value.MinLength == 0 { // keep the minimum from a tag
+					p.Value.MinLength = new(uint64(1))
+				}
 			default:
 				AdjustSchema(p.Value, f.Type)
 			}

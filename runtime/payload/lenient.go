@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"reflect"
 
-	"github.com/go-json-experiment/json"
+	"muster/internal/exact"
 )
 
 // DecodeLenient is like [Decode] for a body that was not written for its op, such as that of a webhook.
@@ -13,7 +13,7 @@ func DecodeLenient(body []byte, into any) error {
 	if !bytes.HasPrefix(bytes.TrimLeft(body, whitespace), []byte("{")) {
 		return Decode(body, into) // accepts an empty body, and explains any other
 	}
-	if err := json.Unmarshal(body, into); err != nil {
+	if err := exact.Unmarshal(body, into); err != nil {
 		return Explain(err, body, 0, reflect.TypeOf(into).Elem())
 	}
 	return nil

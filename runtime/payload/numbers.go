@@ -6,6 +6,8 @@ import (
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
+
+	"muster/internal/exact"
 )
 
 // numbersTag is the struct tag for a list of strings that also accepts JSON numbers. A number is
@@ -29,7 +31,7 @@ func acceptsNumber(p jsontext.Pointer, t reflect.Type) bool {
 // fields. If that fails on a number (JSON kind '0') in a list with numbersTag, it decodes again
 // with a slower decoder that accepts such numbers.
 func unmarshal(body []byte, into any, t reflect.Type) error {
-	err := json.Unmarshal(body, into, strict)
+	err := exact.Unmarshal(body, into, strict)
 	if e, ok := errors.AsType[*json.SemanticError](err); !ok || e.JSONKind != '0' || !acceptsNumber(e.JSONPointer, t) {
 		return err
 	}
