@@ -6,6 +6,7 @@ package form
 
 import (
 	"encoding"
+	"math/big"
 	"reflect"
 	"slices"
 	"strings"
@@ -81,12 +82,17 @@ const (
 	listSyntax                     // a,b
 	mapSyntax                      // k=v,l=w
 	structSyntax                   // like a map, or the shorthand a:b (see shorthandFields)
+	anySyntax                      // any JSON value, @FILE, or else text
 	jsonSyntax                     // only JSON text, or @FILE to read the JSON from a file
 )
 
 // syntaxOf returns the command-line syntax for values of type t.
 func syntaxOf(t reflect.Type) syntax {
 	switch v := reflect.New(t).Interface(); v.(type) {
+	case *big.Int:
+		return numberSyntax
+	case *jsontext.Value:
+		return anySyntax
 	case encoding.TextUnmarshaler:
 		return stringSyntax
 	case json.Unmarshaler, json.UnmarshalerFrom:
@@ -162,6 +168,8 @@ func (m Member) Placeholder() string {
 		if parts := shorthandFields(m.Type); len(parts) > 0 {
 			return strings.ToUpper(strings.Join(fieldNames(parts), ":"))
 		}
+	case anySyntax:
+		return "TEXT|JSON|@FILE"
 	case jsonSyntax:
 	}
 	return "JSON|@FILE"

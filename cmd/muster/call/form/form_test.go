@@ -1,10 +1,13 @@
 package form
 
 import (
+	"math/big"
 	"os"
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/wire"
 )
@@ -29,6 +32,16 @@ var cases = []struct {
 	{"", "@a,b=c", `"@a,b=c"`},
 	{uint64(0), "18446744073709551615", "18446744073709551615"},
 	{uint64(0), "-1", "!must be a number"},
+	{big.Int{}, "-123456789012345678901234567890", "-123456789012345678901234567890"},
+	{big.Int{}, "1.5", "!must be an integer"},
+	{[]big.Int{}, "18446744073709551615,1|[9007199254740993]", "[18446744073709551615,1,9007199254740993]"},
+	{[]float64{}, "-.5,1e-7|[0.10, 9007199254740993]", "[-0.5,1e-7,0.10,9007199254740993]"},
+	{0.0, "NaN", "!must be a number"},
+	{map[string]int{}, `10.0.0.7=1,a\.b=2`, `{"10.0.0.7":1,"a.b":2}`},
+	{map[string]*wire.Agent{}, `a\.org.state=up,b\.org=up`, `{"a.org":{"state":"up"},"b.org":{"state":"up"}}`},
+	{map[string]*wire.Agent{}, "a.org.state=up", `!write a dot within a key as \.`},
+	{map[string]jsontext.Value{}, `a.b=1234567890123456789,c=01234,d="1",e=[1,2],f=@steps.yaml`, `{"a.b":1234567890123456789,"c":"01234","d":"1","e":[1,2],"f":[4,"9%"]}`},
+	{map[string]jsontext.Value{}, "a={b}", "!a is not valid JSON"},
 	{0, "null", "!must be a number"},
 	{[]string{}, "1,10%|100%", `["1","10%","100%"]`},
 	{[]string{}, `@list|["a,b"]`, `["h1","h2","a,b"]`},

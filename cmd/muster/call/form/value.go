@@ -3,6 +3,7 @@ package form
 import (
 	"errors"
 	"fmt"
+	"math/big"
 	"reflect"
 	"regexp"
 	"strings"
@@ -26,6 +27,7 @@ type Files func(name string) ([]byte, error)
 //
 //	a,b                    a list; or @FILE, with items separated by spaces, lines or commas, and # comments
 //	zone=b,web.state=up    fields of an object; dots select nested fields
+//	a\.b.state=up          a map key with a dot; "a.b=1" needs no backslash if the map's values have no fields
 //	913-0000019:2FAKE001   a struct's required fields in order, here PART:SERIAL
 //	{…}  […]  @FILE        an object or a list as JSON; a file may also be YAML
 func Value(t reflect.Type, values []string, read Files) (jsontext.Value, error) {
@@ -44,9 +46,10 @@ var (
 	errDuplicate = errors.New("is given twice")
 	errEmpty     = errors.New("is empty; check for an unset shell variable")
 
-	jsonList = regexp.MustCompile(`^\s*\[\s*(["{\]]|[\d\s,]+\]\s*$)`) // the start of a JSON array, but not of [::1]:53
-	flowList = regexp.MustCompile(`^\s*\[[^:]*\]\s*$`)                // a YAML flow sequence such as [1, 100%]
-	comment  = regexp.MustCompile(`#.*`)
+	jsonList     = regexp.MustCompile(`^\s*\[\s*(["{\]]|[\d\s,]+\]\s*$)`) // the start of a JSON array, but not of [::1]:53
+	flowList     = regexp.MustCompile(`^\s*\[[^:]*\]\s*$`)                // a YAML flow sequence such as [1, 100%]
+	bareFraction = regexp.MustCompile(`^(-?)\.(\d)`)                      // .5
+	comment      = regexp.MustCompile(`#.*`)
 )
 
 // add parses arg as type t, merges it into acc, and returns the result. acc is the value
@@ -66,13 +69,44 @@ func (read Files) add(acc any, t reflect.Type, arg string) (any, error) {
 	case s == stringSyntax:
 		return arg, nil
 	case s == numberSyntax || s == boolSyntax:
-		// Kind 'n' is JSON null, which Unmarshal would accept.
-		if jsontext.Value(arg).Kind() == 'n' || json.Unmarshal([]byte(arg), reflect.New(t).Interface()) != nil {
-			return nil, fmt.Errorf("must be %s, not %q", map[syntax]string{numberSyntax: "a number within the field's range", boolSyntax: "true or false"}[s], arg)
-		}
-		return jsontext.Value(arg), nil
+		return parseScalar(t, arg)
+	case s == anySyntax:
+		return read.parseAny(arg)
 	}
 	return read.parseObject(t, arg)
+}
+
+// parseScalar returns a number or a boolean with the digits that were typed.
+func parseScalar(t reflect.Type, arg string) (any, error) {
+	text := jsontext.Value(bareFraction.ReplaceAllString(arg, "${1}0.$2"))
+	switch {
+	case text.Kind() != 'n' && json.Unmarshal(text, reflect.New(t).Interface()) == nil: // Unmarshal would accept null
+		return text, nil
+	case t.Kind() == reflect.Bool:
+		return nil, fmt.Errorf("must be true or false, not %q", arg)
+	case t == reflect.TypeFor[big.Int]():
+		return nil, fmt.Errorf("must be an integer, not %q", arg)
+	}
+	return nil, fmt.Errorf("must be a number within the field's range, not %q", arg)
+}
+
+// parseAny returns the value of a field that may have any type. Text that is not JSON is a string,
+// unless it begins like an object, an array or a quoted string.
+func (read Files) parseAny(arg string) (any, error) {
+	value, what := jsontext.Value(arg), "is"
+	if file, isFile := strings.CutPrefix(arg, "@"); isFile {
+		content, err := read.load(file, nil)
+		if err != nil {
+			return nil, err
+		}
+		value, what = content, file+" is"
+	} else if !value.IsValid() && !strings.ContainsAny(strings.TrimSpace(arg)[:1], `{["`) {
+		return arg, nil
+	}
+	if !value.IsValid() {
+		return nil, fmt.Errorf("%s not valid JSON; write text as a JSON string, in double quotes", what)
+	}
+	return value, nil
 }
 
 // load reads a file and returns its contents as UTF-8. A YAML file is converted to JSON for type t.
@@ -175,7 +209,9 @@ func (read Files) addFields(acc any, t reflect.Type, arg string) (_ any, err err
 		}
 		for i, path := range paths {
 			acc, err = read.setField(acc, t, path, values[i])
-			if e, ok := errors.AsType[unknownFieldError](err); ok {
+			if e, ok := errors.AsType[unknownFieldError](err); ok && t.Kind() == reflect.Map && strings.Count(path, ".") > 1 {
+				return nil, fmt.Errorf(`unknown field %s; %s; write a dot within a key as \.`, payload.Printable(path), e.Error())
+			} else if ok {
 				return nil, fmt.Errorf("unknown field %s; %s", payload.Printable(path), e.Error())
 			} else if err != nil {
 				return nil, fmt.Errorf("%s %w", payload.Printable(path), err)
@@ -196,7 +232,7 @@ func (read Files) setField(acc any, t reflect.Type, path, arg string) (_ any, er
 		acc = map[string]any{}
 	}
 	object, isMap := acc.(map[string]any)
-	name, rest, isNested := strings.Cut(path, ".")
+	name, rest, isNested := cutPath(t, path)
 	switch fieldType := Within(t, name); { // nil if t has no such field
 	case !isMap:
 		err = errDuplicate
@@ -204,12 +240,29 @@ func (read Files) setField(acc any, t reflect.Type, path, arg string) (_ any, er
 		err = unknownFieldError(fieldNames(Members(t)))
 	case !isNested:
 		object[name], err = read.add(object[name], document.FieldType(name, fieldType), arg)
-	case syntaxOf(fieldType) == mapSyntax || syntaxOf(fieldType) == structSyntax:
+	case hasFields(fieldType):
 		object[name], err = read.setField(object[name], fieldType, rest, arg)
 	default:
 		err = fmt.Errorf("is not a valid path: %q has no nested fields, so set it as a whole", name)
 	}
 	return object, err
+}
+
+func hasFields(t reflect.Type) bool { return syntaxOf(t) == mapSyntax || syntaxOf(t) == structSyntax }
+
+// cutPath returns the first name of a dotted path into type t. A dot is part of that name if it
+// follows a backslash, or if it cannot select a nested field.
+func cutPath(t reflect.Type, path string) (name, rest string, isNested bool) {
+	unescape := func(name string) string { return strings.ReplaceAll(name, `\.`, ".") }
+	if whole := Within(t, path); whole != nil && (t.Kind() == reflect.Struct || !hasFields(whole)) {
+		return unescape(path), "", false
+	}
+	for i := range len(path) {
+		if path[i] == '.' && !strings.HasSuffix(path[:i], `\`) {
+			return unescape(path[:i]), path[i+1:], true
+		}
+	}
+	return unescape(path), "", false
 }
 
 // splitAtCommas splits arg at the commas that are outside of quotes, braces and brackets.

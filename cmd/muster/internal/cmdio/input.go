@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"reflect"
+	"regexp"
 
 	"github.com/alecthomas/kong"
 	"github.com/go-json-experiment/json"
@@ -21,8 +22,15 @@ import (
 // the flag was not given.
 type Repeated struct{ Values []string }
 
+// negative matches the start of a negative number. No flag is named by a digit.
+var negative = regexp.MustCompile(`^-\.?\d`)
+
 // Decode implements [kong.MapperValue].
 func (r *Repeated) Decode(ctx *kong.DecodeContext) error {
+	if negative.MatchString(ctx.Scan.Peek().String()) { // kong would take it for a short flag
+		r.Values = append(r.Values, ctx.Scan.Pop().String())
+		return nil
+	}
 	token, err := ctx.Scan.PopValue("a") // for a missing value, kong's error then reads "expected a value"
 	r.Values = append(r.Values, token.String())
 	return err
