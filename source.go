@@ -16,9 +16,10 @@ import (
 //go:embed go.mod go.sum LICENSE
 //go:embed client/*[^t].go client/*[^s]t.go
 //go:embed fn/*[^t].go
-//go:embed fn/fntest/fntest.go
-//go:embed fn/internal/core/*[^t].go
+//go:embed fn/fntest/*[^t].go fn/fntest/fntest.go
+//go:embed fn/internal/core/*[^t].go fn/internal/core/*[^s]t.go
 //go:embed fn/internal/host/*[^t].go fn/internal/host/*[^s]t.go fn/internal/host/host.go
+//go:embed internal/cron/*[^t].go
 //go:embed internal/ctxtime/*[^t].go
 //go:embed internal/custom/*[^t].go
 //go:embed internal/dial/*[^t].go

@@ -1,6 +1,7 @@
 package fn
 
 import (
+	"encoding/json"
 	"time"
 
 	"muster/fn/internal/core"
@@ -9,26 +10,59 @@ import (
 
 // Call describes one run of a handler or a reaction, and collects its actions. They take effect only
 // if the handler succeeds. A mistake in an action, such as an undeclared op, or a body that one of the
-// function's own ops would reject, fails the whole request. Keys and the names of timers must match
-// [wire.NamePattern].
+// function's own ops would reject, fails the whole request.
 type Call struct {
-	Key    string    // the key of the record
+	Key    string    // the key of the record: any text of up to 256 bytes
 	Exists bool      // the record was stored before this request; in a reaction, after the change
-	Time   time.Time // when the request arrived, in UTC; use it instead of time.Now
+	Time   time.Time // in UTC, and never before that of the record's last change; use it instead of time.Now
 	ID     string    // unique to this request, and the same if the handler runs again; use it instead of random ids
 
-	call *core.Call
+	// Caller is the user that sent the request, such as "operator.ann", if NATS vouches for it. It is ""
+	// on a server without users, and for triggers, sends, timers and results.
+	Caller string
+
+	call    *core.Call
+	replyTo *core.ReplyTo
 }
 
-func newCall(c *core.Call) *Call { return &Call{c.Key, c.Exists, c.Time, c.ID, c} }
+func newCall(c *core.Call) *Call {
+	return &Call{Key: c.Key, Exists: c.Exists, Time: c.Time, ID: c.ID, Caller: c.Caller, call: c}
+}
 
 // Send requests an op, such as "bank.credit", on the record with the given key. Some built-in ops
-// take two keys. The op is applied once, possibly after later sends. Its reply is discarded, and an
-// error is dead-lettered. Declare the ops of other functions with [Function.Sends].
-func (c *Call) Send(op string, body any, key ...string) { c.call.Send(op, body, key) }
+// take two keys. The op is applied once, possibly after later sends. Without [Call.ReplyTo], its reply
+// is discarded, and an error is dead-lettered. Declare the ops of other functions with [Function.Sends].
+func (c *Call) Send(op string, body any, key ...string) { c.call.Send(op, body, key, c.replyTo) }
+
+// Effect queues the [Effect] with the given name.
+func (c *Call) Effect(name string, body any) { c.call.Effect(name, body, c.replyTo) }
+
+// ReplyTo returns a Call whose effects and sends report back to this record:
+//
+//	c.ReplyTo("paid", "declined").Effect("charge", in)
+//
+// Exactly one of two [Private] ops is then requested, once, even if the effect ran twice. result gets
+// the effect's result or the send's reply, and ignores the fields that it lacks. failure gets a [Failure]
+// once no retry is left. If either name is "", that result is discarded, or that failure dead-lettered.
+func (c *Call) ReplyTo(result, failure string) *Call {
+	replying := *c
+	replying.replyTo = &core.ReplyTo{Result: result, Failure: failure}
+	return &replying
+}
+
+// Failure is the request of the op that receives the final failure of an effect or a send.
+type Failure struct {
+	Code    wire.Code `json:"code"`
+	Message string    `json:"message"`
+	// Unknown means that an attempt may have succeeded, because the retries ended without an answer. It
+	// is false for an error with a status below 500.
+	Unknown bool            `json:"unknown,omitzero"`
+	Request json.RawMessage `json:"request,omitzero"` // the body of the effect or the send
+}
 
 // SetTimer requests an op of this function, such as "release", on this record after a delay. It
-// replaces the record's timer of the same name. A timer fires once, and late rather than never.
+// replaces the record's timer of the same name, which must match [wire.NamePattern]. A timer fires once,
+// and late rather than never.
 func (c *Call) SetTimer(name string, delay time.Duration, op string, body any) {
 	c.call.SetTimer(name, delay, op, body)
 }
@@ -37,10 +71,7 @@ func (c *Call) SetTimer(name string, delay time.Duration, op string, body any) {
 // even if it is already due.
 func (c *Call) CancelTimer(name string) { c.call.CancelTimer(name) }
 
-// Effect queues the [Effect] with the given name.
-func (c *Call) Effect(name string, body any) { c.call.Effect(name, body) }
-
-// Delete deletes the record. It does not cancel the record's timers.
+// Delete deletes the record. It does not cancel the record's timers, or erase its events.
 func (c *Call) Delete() { c.call.Delete() }
 
 // Code defines an error that handlers can return. Assign it to a package-level variable, so that the

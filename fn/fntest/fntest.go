@@ -4,7 +4,8 @@
 //	reply, err := fntest.Call[Counter](r, "add", "k", Add{By: 2})
 //
 // Requests are decoded, limited and stored as on a server. The function's sends to itself, its effects
-// and its reactions to itself run before a call returns, and its timers run in [Runner.Advance]. A
+// and its reactions to itself run before a call returns, and its timers, schedules and expiry run in
+// [Runner.Advance]. An effect gets one attempt, so a [fn.Call.ReplyTo] gets any error at once. A
 // failure that a server would dead-letter fails the test, unless [Runner.OnDeadLetter] is set.
 //
 // Every handler runs twice, and the test fails if the results differ. A server may also run it
@@ -13,8 +14,6 @@ package fntest
 
 import (
 	"cmp"
-	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 	"strconv"
@@ -31,9 +30,11 @@ import (
 
 // Runner holds the records and timers of a function whose records have the type R.
 type Runner[R any] struct {
-	// Now is the fake time. Only Advance moves it.
+	// Now is the fake time. Only Advance and Outage move it.
 	Now time.Time
-	// Sent lists the sends to other functions, which are not run.
+	// Caller is the [fn.Call.Caller] of the requests that [Call] makes.
+	Caller string
+	// Sent lists the sends to other functions, which are not run; see [Reply].
 	Sent []Send
 	// OnDeadLetter, if not nil, gets the error of each send, timer, effect or reaction that fails.
 	// Nothing is retried.
@@ -42,16 +43,19 @@ type Runner[R any] struct {
 	t       testing.TB
 	def     *core.Function
 	records map[string]core.Record
+	changed map[string]time.Time // when each record last changed
 	timers  map[timerID]*core.Timer
+	ticks   []time.Time // of def.Schedules; nil until the time first moves
+	awaited []awaited
 	pending []func() error
 	ids     int
 }
 
 // Send is a send to another function.
 type Send struct {
-	Op   string // FUNCTION.OP
-	Keys []string
-	Body string // JSON
+	Op   string   // FUNCTION.OP
+	Keys []string // as typed
+	Body string   // JSON
 }
 
 type timerID struct{ key, name string }
@@ -65,7 +69,7 @@ func New[R any](t testing.TB, f *fn.Function[R]) *Runner[R] {
 	}
 	return &Runner[R]{
 		Now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC),
-		t:   t, def: def, records: map[string]core.Record{}, timers: map[timerID]*core.Timer{},
+		t:   t, def: def, records: map[string]core.Record{}, changed: map[string]time.Time{}, timers: map[timerID]*core.Timer{},
 	}
 }
 
@@ -73,7 +77,12 @@ func New[R any](t testing.TB, f *fn.Function[R]) *Runner[R] {
 // error, so errors.Is finds an error from [fn.Code].
 func Call[Out, R, In any](r *Runner[R], op, key string, in In) (out Out, err error) {
 	r.t.Helper()
-	reply, err := r.run(op, key, encode(r.t, in), 0)
+	if o := r.def.Ops[op]; o != nil && o.Kind == core.Private {
+		r.t.Fatalf("op %s is private, so no caller can request it", op)
+	}
+	request := r.input(key, 0)
+	request.Caller = r.Caller
+	reply, err := r.apply(r.op(op), (*core.Op).Check, request, encode(r.t, in))
 	if r.drain(); err != nil {
 		return out, err
 	}
@@ -113,28 +122,29 @@ func (r *Runner[R]) Record(key string) (record R, exists bool) {
 	return record, value != nil
 }
 
-// Advance moves the time forward, and fires each timer when it is due.
-func (r *Runner[R]) Advance(d time.Duration) {
+// Put stores a record as an earlier build of the function would have, to test an [fn.Upgrade]. A function
+// without upgrades writes the version 1.
+func Put[T, R any](r *Runner[R], key string, version int, record T) {
 	r.t.Helper()
-	end := r.Now.Add(d)
-	for len(r.timers) > 0 {
-		id := slices.MinFunc(slices.Collect(maps.Keys(r.timers)), func(a, b timerID) int {
-			return cmp.Or(r.timers[a].Due.Compare(r.timers[b].Due), cmp.Compare(a.key, b.key), cmp.Compare(a.name, b.name))
-		})
-		timer := r.timers[id]
-		if timer.Due.After(end) {
-			break
-		} else if timer.Due.After(r.Now) {
-			r.Now = timer.Due
-		}
-		delete(r.timers, id)
-		r.later("timer "+id.name+" of "+id.key, timer.Hops, func() error {
-			_, err := r.run(timer.Op, id.key, timer.Body, timer.Hops)
-			return err
-		})
-		r.drain()
+	decoded, err := r.def.Decode(core.WithVersion(encode(r.t, record), version))
+	if err != nil {
+		r.t.Fatalf("the record of %s cannot be decoded: it %v", key, err)
 	}
-	r.Now = end
+	r.records[key], r.changed[key] = decoded, r.Now
+}
+
+// Reply answers the oldest send to op, such as "stock.reserve", that [fn.Call.ReplyTo] awaits. If err
+// is not nil, it is the send's final failure; make one with [fn.Code].
+func Reply[T, R any](r *Runner[R], op string, reply T, err error) {
+	r.t.Helper()
+	i := slices.IndexFunc(r.awaited, func(a awaited) bool { return a.Function+"."+a.Op == op })
+	if i < 0 {
+		r.t.Fatalf("no send to %s awaits its reply", op)
+	}
+	a := r.awaited[i]
+	r.awaited = slices.Delete(r.awaited, i, i+1)
+	r.later(a.Name(), 0, func() error { return r.finish(a, encode(r.t, reply), err) })
+	r.drain()
 }
 
 func encode[T any](t testing.TB, v T) []byte {
@@ -154,22 +164,39 @@ func (r *Runner[R]) input(key string, hops int) core.Input {
 // run applies one request, and queues the work that follows from it.
 func (r *Runner[R]) run(name, key string, body []byte, hops int) (reply []byte, err error) {
 	r.t.Helper()
-	op := r.def.Ops[name]
-	if op == nil {
+	return r.apply(r.op(name), (*core.Op).Check, r.input(key, hops), body)
+}
+
+func (r *Runner[R]) op(name string) *core.Op {
+	r.t.Helper()
+	if r.def.Ops[name] == nil {
 		r.t.Fatalf("the function has no op %s", name)
 	}
-	if err := cmp.Or(wire.CheckName(r.def.Key, key), op.Check(body)); err != nil {
+	return r.def.Ops[name]
+}
+
+func (r *Runner[R]) apply(op *core.Op, check func(*core.Op, []byte) error, in core.Input, body []byte) (reply []byte, err error) {
+	r.t.Helper()
+	if err := cmp.Or(wire.CheckKey(r.def.Key, in.Key), check(op, body)); err != nil {
 		return nil, err
 	}
-	in, before := r.input(key, hops), r.records[key]
+	before := r.records[in.Key]
 	out, err := op.Run(r.def, in, before, body)
 	if again, errAgain := op.Run(r.def, in, before, body); !reflect.DeepEqual(out, again) || (err == nil) != (errAgain == nil) {
-		r.t.Errorf("two runs of %s had different results; a handler may depend only on its Call, record and request", name)
+		r.t.Errorf("two runs of %s had different results; a handler may depend only on its Call, record and request", op.Name)
 	}
-	if err != nil || !out.Changed {
-		return out.Reply, err
+	if err == nil && out.Changed {
+		r.store(in.Key, out, in.Hops)
 	}
-	r.records[key] = out.Record
+	return out.Reply, err
+}
+
+// store applies the outcome of a handler.
+func (r *Runner[R]) store(key string, out core.Outcome, hops int) {
+	before := r.records[key]
+	if r.records[key], r.changed[key] = out.Record, r.Now; out.Record.Value == nil {
+		delete(r.changed, key)
+	}
 	for name, timer := range out.Timers {
 		if r.timers[timerID{key, name}] = timer; timer == nil {
 			delete(r.timers, timerID{key, name})
@@ -177,56 +204,6 @@ func (r *Runner[R]) run(name, key string, body []byte, hops int) (reply []byte, 
 	}
 	r.send(out.Messages)
 	if r.def.Reactions[r.def.Name] != nil {
-		r.react(r.def.Name, key, custom.Transition{Before: before.Value, After: out.Record.Value}, hops)
-	}
-	return out.Reply, nil
-}
-
-func (r *Runner[R]) react(kind, key string, change custom.Transition, hops int) {
-	r.later("reaction to "+kind+" "+key, 0, func() error {
-		messages, err := r.def.Reactions[kind].Run(r.def, r.input(key, hops), change)
-		r.send(messages)
-		return err
-	})
-}
-
-func (r *Runner[R]) send(messages []core.Message) {
-	for _, m := range messages {
-		switch key := m.Keys[len(m.Keys)-1]; m.Queue {
-		case r.def.Name:
-			r.later("send to "+m.Op+" of "+key, m.Hops, func() error {
-				_, err := r.run(m.Op, key, m.Body, m.Hops)
-				return err
-			})
-		case custom.Jobs(r.def.Name):
-			r.later("effect "+m.Op+" of "+key, m.Hops, func() error { return r.def.Effects[m.Op].Run(r.t.Context(), m.ID, key, m.Body) })
-		default:
-			r.Sent = append(r.Sent, Send{m.Queue + "." + m.Op, m.Keys, string(m.Body)})
-		}
-	}
-}
-
-// later queues background work for drain.
-func (r *Runner[R]) later(what string, hops int, work func() error) {
-	r.pending = append(r.pending, func() (err error) {
-		if hops > wire.HopsMax {
-			err = wire.Errorf(wire.HopLimitExceeded, "a chain of more than %d sends led to this one", wire.HopsMax)
-		} else if err = work(); err == nil {
-			return nil
-		}
-		return fmt.Errorf("%s: %w", what, err)
-	})
-}
-
-func (r *Runner[R]) drain() {
-	r.t.Helper()
-	for len(r.pending) > 0 {
-		work := r.pending[0]
-		r.pending = r.pending[1:]
-		if err := work(); err != nil && r.OnDeadLetter != nil {
-			r.OnDeadLetter(err)
-		} else if err != nil {
-			r.t.Errorf("dead letter: %v", err)
-		}
+		r.react(r.def.Name, key, custom.Transition{Before: r.def.Encode(before), After: r.def.Encode(out.Record)}, hops)
 	}
 }

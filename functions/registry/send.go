@@ -44,7 +44,7 @@ func (r *registry) send(ctx context.Context, req *runtime.Request[wire.Raw]) (an
 		header[wire.HeaderTraceparent] = []string{req.Origin.Trace}
 	}
 	var reply jsontext.Value
-	err := r.bus.Forward(ctx, wire.Subject(target, op, send.Keys...), custom.SendReplies+nuid.Next(), header, send.Body, &reply)
+	err := r.bus.Forward(ctx, wire.Subject(target, op, send.Keys...), custom.RegistryReplies+"."+nuid.Next(), header, send.Body, &reply)
 	if _, isReply := errors.AsType[*wire.Error](err); err != nil && !isReply {
 		return nil, wire.Errorf(wire.Unavailable, "%s.%s does not reply; check that the function runs and has that op", target, op).Because(err)
 	}

@@ -25,10 +25,6 @@ func SendSubject(function, target, op string) string {
 	return wire.Subject(wire.Registry, OpSend, function, target, op)
 }
 
-// SendReplies begins the subjects on which the registry receives the replies to such requests. It is
-// within [AdminReplies], and no admin's name begins with an underscore.
-const SendReplies = wire.InboxDefault + "." + wire.Functions + ".admin._registry."
-
 // Send is a send whose reply the function awaits.
 type Send struct {
 	ID      string   `json:"id"`   // the request id

@@ -20,10 +20,12 @@ const MaxActions = 200
 
 // Input is what a run of a handler depends on, besides its record and request body.
 type Input struct {
-	Key  string
-	ID   string    // unique; the ids of the run's messages and timers are derived from it
-	Time time.Time // when the request arrived
-	Hops int       // sends that led to the request
+	Key    string // as typed
+	ID     string // unique; the ids of the run's messages and timers are derived from it
+	Time   time.Time
+	Hops   int    // sends that led to the request
+	Caller string // the verified NATS user, or ""
+	Trace  string // W3C traceparent, or ""
 }
 
 // Message is a send or an effect that waits in the outbox, to be published as a trigger.
@@ -31,7 +33,7 @@ type Message struct {
 	ID      string         `json:"id"`
 	Queue   string         `json:"queue"` // the target function, or the jobs of this one
 	Op      string         `json:"op"`
-	Keys    []string       `json:"keys"`
+	Keys    []string       `json:"keys"` // as tokens
 	Body    jsontext.Value `json:"body"`
 	Hops    int            `json:"hops,omitzero"`
 	Created time.Time      `json:"created"`
@@ -47,11 +49,12 @@ type Failure struct {
 
 // Timer is a request that waits for its time.
 type Timer struct {
-	ID   string         `json:"id"`
-	Due  time.Time      `json:"due"`
-	Op   string         `json:"op"`
-	Body jsontext.Value `json:"body"`
-	Hops int            `json:"hops,omitzero"`
+	ID    string         `json:"id"`
+	Due   time.Time      `json:"due"`
+	Op    string         `json:"op"`
+	Body  jsontext.Value `json:"body"`
+	Hops  int            `json:"hops,omitzero"`
+	Trace string         `json:"trace,omitzero"` // W3C traceparent
 }
 
 // Actions is what a handler has asked for through its Call.
@@ -68,44 +71,88 @@ type Call struct {
 
 	function   *Function
 	isReaction bool
+	isReadOnly bool
 	actions    Actions
 	count      int // of actions
 	bytes      int // in their bodies
 	err        error
 }
 
-// Send adds a message for op, which has the form FUNCTION.OP.
-func (c *Call) Send(op string, body any, keys []string) {
+// Send adds a message for op, which has the form FUNCTION.OP. replyTo may be nil.
+func (c *Call) Send(op string, body any, keys []string, replyTo *ReplyTo) {
 	function, name, _ := strings.Cut(op, ".")
+	isOwn, isBuiltIn := function == c.function.Name, slices.Contains(wire.Triggerable(), function)
 	var check func([]byte) error
 	switch own := c.function.Ops[name]; {
-	case function != c.function.Name && !slices.Contains(c.function.sends, op):
+	case !isOwn && !slices.Contains(c.function.sends, op):
 		c.mistake("cannot send to %.80q: write FUNCTION.OP, and declare another function's op with Sends", op)
-	case function == c.function.Name && own == nil:
-		c.mistake("cannot send to %.80q: the function has no such op", op)
-	case len(keys) == 0, len(keys) > 1 && !slices.Contains(wire.Triggerable(), function), len(keys) > 2:
+	case isOwn && (own == nil || own.Kind == ReadOnly && replyTo == nil):
+		c.mistake("cannot send to %.80q: the function has no such op that changes a record", op)
+	case len(keys) == 0, len(keys) > 1 && !isBuiltIn, len(keys) > 2:
 		c.mistake("cannot send to %s with %d keys", op, len(keys))
-	case function == c.function.Name:
+	case isOwn:
 		check = own.Check
 	}
+	m := Message{Queue: function, Op: name}
 	for _, key := range keys {
-		c.checkName("the key of a send to "+op, key)
+		// An invalid key is the caller's mistake, because keys usually come from the request.
+		if what := "the key of a send to " + op; isBuiltIn {
+			c.checkName(what, key)
+		} else if err := wire.CheckKey(what, key); err != nil {
+			c.fail(wire.Invalid("", "%s", wire.AsError(err).Message))
+		}
+		m.Keys = append(m.Keys, wire.EscapeKey(key))
 	}
-	c.addMessage(Message{Queue: function, Op: name, Keys: slices.Clone(keys), Body: c.encode("send to "+op, body, check)})
+	switch m.Body = c.encode("send to "+op, body, check); {
+	case c.err != nil:
+	case replyTo != nil:
+		c.await(Awaited{function, name, m.Keys, m.Body, *replyTo})
+	case isOwn:
+		c.addMessage(c.function.To(m, name, keys[0]))
+	default:
+		c.addMessage(m)
+	}
 }
 
-// Effect adds a message for an effect.
-func (c *Call) Effect(name string, body any) {
+// Effect adds a message for an effect. replyTo may be nil.
+func (c *Call) Effect(name string, body any, replyTo *ReplyTo) {
 	effect := c.function.Effects[name]
 	if effect == nil {
 		c.mistake("the function has no effect %.80q", name)
-		return
+	} else if data := c.encode("effect "+name, body, effect.Check); replyTo != nil {
+		c.await(Awaited{Op: name, Body: data, ReplyTo: *replyTo})
+	} else {
+		c.addJob(name, data)
 	}
-	c.addMessage(Message{Queue: custom.Jobs(c.function.Name), Op: name, Keys: custom.JobKeys(c.Key), Body: c.encode("effect "+name, body, effect.Check)})
+}
+
+// maxAwaitedBytes limits the body of an [Awaited]. Its job and its failure add keys and a message.
+const maxAwaitedBytes = MaxBytes - 8<<10
+
+func (c *Call) await(a Awaited) {
+	for _, name := range []string{a.ReplyTo.Result, a.ReplyTo.Failure} {
+		if op := c.function.Ops[name]; name != "" && (op == nil || op.Kind != Private) {
+			c.mistake("cannot reply to %.80q: the function has no such private op; add it with fn.Private", name)
+		}
+	}
+	body, err := json.Marshal(a)
+	switch {
+	case len(a.Body) > maxAwaitedBytes:
+		c.fail(store.TooLarge("the body of "+a.Name(), len(a.Body), maxAwaitedBytes))
+	case err != nil:
+		c.mistake("%s cannot be encoded", a.Name())
+	case custom.DeeperThan(body, custom.MaxDepth):
+		c.fail(tooDeep("the body of " + a.Name()))
+	}
+	c.addJob(JobAwaited, body)
+}
+
+func (c *Call) addJob(name string, body []byte) {
+	c.addMessage(Message{Queue: custom.Jobs(c.function.Name), Op: name, Keys: custom.JobKeys(wire.EscapeKey(c.Key)), Body: body})
 }
 
 func (c *Call) addMessage(m Message) {
-	m.ID, m.Hops, m.Created = c.nextID(), c.Hops+1, c.Time
+	m.ID, m.Hops, m.Created, m.Trace = c.nextID(), c.Hops+1, c.Time, c.Trace
 	c.actions.Messages = append(c.actions.Messages, m)
 }
 
@@ -117,11 +164,11 @@ const minRestingDelay = 100 * time.Millisecond
 func (c *Call) SetTimer(name string, delay time.Duration, op string, body any) {
 	op = strings.TrimPrefix(op, c.function.Name+".")
 	target := c.function.Ops[op]
-	if target == nil {
-		c.mistake("cannot set a timer for %.80q: the function has no such op", op)
+	if target == nil || target.Kind == ReadOnly {
+		c.mistake("cannot set a timer for %.80q: the function has no such op that changes a record", op)
 		return
 	}
-	t := &Timer{Due: c.Time.Add(delay), Op: op, Body: c.encode("timer for "+op, body, target.Check)}
+	t := &Timer{Due: c.Time.Add(delay), Op: op, Body: c.encode("timer for "+op, body, target.Check), Trace: c.Trace}
 	if delay < minRestingDelay {
 		t.Hops = c.Hops + 1
 	}
@@ -144,6 +191,7 @@ func (c *Call) setTimer(name string, t *Timer) (id string) {
 // Delete deletes the record.
 func (c *Call) Delete() {
 	c.needsRecord("delete a record")
+	c.needsChange()
 	c.actions.Deleted = true
 }
 
@@ -153,8 +201,15 @@ func (c *Call) needsRecord(action string) {
 	}
 }
 
+func (c *Call) needsChange() {
+	if c.isReadOnly {
+		c.mistake("a read-only op cannot take an action; add it with fn.Change")
+	}
+}
+
 // nextID counts an action and returns its id.
 func (c *Call) nextID() string {
+	c.needsChange()
 	if c.count++; c.count > MaxActions {
 		c.fail(wire.Errorf(wire.TooLarge, "the handler took more than %d actions; spread them over several requests", MaxActions).
 			With("size", c.count).With("limit", MaxActions))
@@ -180,6 +235,8 @@ func (c *Call) encode(what string, body any, check func([]byte) error) jsontext.
 		c.mistake("the body of the %s has the type %T, which does not encode as a JSON object", what, body)
 	case c.bytes > MaxBytes:
 		c.fail(store.TooLarge("the bodies of the sends, timers and effects", c.bytes, MaxBytes))
+	case custom.DeeperThan(data, custom.MaxDepth):
+		c.fail(tooDeep("the body of the " + what))
 	case check != nil:
 		if err := check(data); err != nil {
 			c.mistake("the body of the %s is invalid: %s", what, wire.AsError(err).Message)

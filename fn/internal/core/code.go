@@ -9,7 +9,6 @@ import (
 	"slices"
 	"sync"
 
-	"muster/runtime/store"
 	"muster/wire"
 )
 
@@ -74,14 +73,4 @@ func WireError(err error) *wire.Error {
 		return wire.Errorf(c.code, "%v", err).WithStatus(c.status).Because(err)
 	}
 	return wire.AsError(err)
-}
-
-// EffectError is like WireError, but takes an error without a code to be temporary.
-func EffectError(err error) *wire.Error {
-	_, hasCode := errors.AsType[*code](err)
-	_, isWire := errors.AsType[*wire.Error](err)
-	if _, isPanic := errors.AsType[*store.Panic](err); hasCode || isWire || isPanic {
-		return WireError(err)
-	}
-	return wire.Errorf(wire.Unavailable, "%v", err)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func addOp[In any](f *Function, name string) {
-	AddOp(f, name, "", func(*Call, *item, In) (struct{}, error) { return struct{}{}, nil })
+	AddOp(f, Public, name, "", func(*Call, *item, In) (struct{}, error) { return struct{}{}, nil })
 }
 
 func TestMistakesInADefinitionAreReported(t *testing.T) {

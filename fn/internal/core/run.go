@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"reflect"
 
 	"github.com/go-json-experiment/json"
 
@@ -15,18 +14,10 @@ import (
 	"muster/wire"
 )
 
-// Record is a stored record. It is immutable, and the zero value is a record that does not exist.
-type Record struct {
-	Value []byte // as stored
-	// known is Value after decoding and encoding it with this build's type. It lacks the fields that
-	// only another build of the function has.
-	known []byte
-}
-
 // Outcome is the result of a handler that has succeeded.
 type Outcome struct {
-	Record  Record
-	Changed bool // there is something to store
+	Record  Record // does not exist if the handler has deleted it, or has not created it
+	Changed bool   // there is something to store
 	Reply   []byte
 	Actions
 }
@@ -37,21 +28,6 @@ const MaxBytes = payload.Max
 
 var deterministic = json.Deterministic(true)
 
-func decodeRecord[R any](value []byte) (Record, error) {
-	var r R
-	if !bytes.HasPrefix(bytes.TrimSpace(value), []byte("{")) {
-		return Record{}, errors.New("not a JSON object")
-	}
-	if err := json.Unmarshal(value, &r); err != nil {
-		return Record{}, err
-	}
-	known, err := json.Marshal(&r, deterministic)
-	if bytes.Equal(known, value) {
-		known = value
-	}
-	return Record{value, known}, err
-}
-
 func unmarshalUnlessEmpty[T any](data []byte, into *T) error {
 	if len(bytes.TrimSpace(data)) == 0 {
 		return nil
@@ -59,30 +35,33 @@ func unmarshalUnlessEmpty[T any](data []byte, into *T) error {
 	return json.Unmarshal(data, into)
 }
 
-// decodeBody decodes a request body strictly.
-func decodeBody[In any](body []byte) (in In, err error) {
-	if err := payload.Decode(body, &in); err != nil {
-		return in, err
+// encodeValue returns what a handler has produced as JSON, if that is within the limits. what describes
+// it in the error, which is a [*wire.Error].
+func encodeValue[T any](what string, value *T) ([]byte, error) {
+	data, err := json.Marshal(value, deterministic)
+	switch {
+	case err != nil:
+		return nil, wire.Errorf(wire.Internal, "%s cannot be encoded as JSON, and nothing was stored", what).Because(err)
+	case len(data) > MaxBytes:
+		return nil, store.TooLarge(what, len(data), MaxBytes)
+	case custom.DeeperThan(data, custom.MaxDepth):
+		return nil, tooDeep(what)
 	}
-	return in, payload.CheckRequired(body, reflect.TypeFor[In]())
+	return data, nil
 }
 
-func checkBody[In any](body []byte) error {
-	_, err := decodeBody[In](body)
-	return err
+func tooDeep(what string) *wire.Error {
+	return wire.Errorf(wire.TooLarge, "%s would be nested more than %d deep", what, custom.MaxDepth).With("size", custom.MaxDepth+1).With("limit", custom.MaxDepth)
 }
 
 // Run runs the handler of an op of f, on a body that [Op.Check] accepts. The error is a [*wire.Error].
 func (o *Op) Run(f *Function, in Input, stored Record, body []byte) (out Outcome, err error) {
-	c := &Call{Input: in, Exists: stored.Value != nil, function: f}
+	c := &Call{Input: in, Exists: stored.Value != nil, function: f, isReadOnly: o.Kind == ReadOnly}
 	if err := store.CatchPanic(func() (err error) { out, err = o.run(c, stored, body); return err }); err != nil {
 		return Outcome{}, handlerError(err, "the handler of "+o.Name)
 	}
-	switch {
-	case len(out.Record.Value) > MaxBytes:
+	if len(out.Record.Value) > MaxBytes { // with the fields of other builds
 		return Outcome{}, store.TooLarge("the record of "+in.Key, len(out.Record.Value), MaxBytes)
-	case len(out.Reply) > MaxBytes:
-		return Outcome{}, store.TooLarge("the reply", len(out.Reply), MaxBytes)
 	}
 	return out, nil
 }
@@ -107,8 +86,8 @@ func runHandler[R, In, Out any](c *Call, stored Record, body []byte, handler fun
 	if err = cmp.Or(err, c.err); err != nil {
 		return out, err
 	}
-	if out.Reply, err = json.Marshal(&reply, deterministic); err != nil {
-		return out, wire.Errorf(wire.Internal, "the reply cannot be encoded as JSON, and nothing was stored").Because(err)
+	if out.Reply, err = encodeValue("the reply", &reply); err != nil || c.isReadOnly {
+		return out, err
 	}
 	out.Actions = c.actions
 	hasActions := len(out.Messages)+len(out.Timers) > 0
@@ -116,31 +95,22 @@ func runHandler[R, In, Out any](c *Call, stored Record, body []byte, handler fun
 		out.Changed = c.Exists || hasActions
 		return out, nil
 	}
-	next, err := json.Marshal(&record, deterministic)
+	next, err := encodeValue("the record of "+c.Key, &record)
 	if err != nil {
-		return out, wire.Errorf(wire.Internal, "the record cannot be encoded as JSON, and nothing was stored").Because(err)
+		return out, err
 	}
 	if !c.Exists {
-		stored.known, _ = json.Marshal(new(R), deterministic) // checkType has encoded the zero value
+		if stored.known, err = encodeValue("the empty record", new(R)); err != nil {
+			return out, err
+		}
 	}
-	switch isSame := bytes.Equal(next, stored.known); {
-	case isSame && c.Exists:
+	switch {
+	case bytes.Equal(next, stored.known): // a missing record stays missing
 		out.Record, out.Changed = stored, hasActions
-	case isSame && !hasActions:
 	case !c.Exists || bytes.Equal(stored.Value, stored.known):
 		out.Record, out.Changed = Record{next, next}, true
 	default:
 		out.Record, out.Changed = Record{keepUnknown(stored.Value, stored.known, next), next}, true
 	}
 	return out, nil
-}
-
-// Run runs a reaction of f, and returns its messages. The error is a [*wire.Error].
-func (r *Reaction) Run(f *Function, in Input, t custom.Transition) ([]Message, error) {
-	c := &Call{Input: in, Exists: len(t.After) > 0, function: f, isReaction: true}
-	err := store.CatchPanic(func() error { return r.run(c, t) })
-	if err = cmp.Or(err, c.err); err != nil {
-		return nil, handlerError(err, "the reaction")
-	}
-	return c.actions.Messages, nil
 }

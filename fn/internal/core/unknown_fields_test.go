@@ -21,7 +21,7 @@ type oldRecord struct {
 // rewrite returns what the older build stores after it has applied change to stored.
 func rewrite(stored []byte, change func(*oldRecord)) (Outcome, error) {
 	f := New[oldRecord]("old", "key")
-	AddOp(f, "change", "", func(_ *Call, r *oldRecord, _ struct{}) (struct{}, error) {
+	AddOp(f, Public, "change", "", func(_ *Call, r *oldRecord, _ struct{}) (struct{}, error) {
 		change(r)
 		return struct{}{}, nil
 	})

@@ -1,9 +1,12 @@
 // Package host serves a custom function on NATS. It turns the function's definition into a
 // [spec.Function] for package runtime, and adds the background work. Start with [Run].
 //
-// A function's bucket holds four kinds of key, so that one atomic write can change any of them:
+// A function's bucket holds several kinds of key, so that one atomic write can change any of them. A
+// record's key is escaped by [wire.EscapeKey]; the code calls that form a token.
 //
 //	<key>                a record
+//	_done.<id>           an effect or a send whose outcome is in the outbox, or was (awaited.go)
+//	_schedule.<id>       the next tick of a schedule (schedules.go)
 //	_out.<id>            the sends and effects of one request, until they are published (outbox.go)
 //	_timer.<key>.<name>  a timer (timers.go)
 //	_cursor.<kind>       how far a reaction has read its events (reactions.go)
@@ -19,6 +22,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/singleflight"
 
 	"muster/fn/internal/core"
 	"muster/internal/custom"
@@ -44,6 +49,10 @@ type host struct {
 	outboxWake chan struct{}
 	timers     *timers
 	reactions  []*reaction
+	effects    singleflight.Group // the running effects, by id
+	readable   readableCheck
+	space      *space
+	sources    *sources
 }
 
 func newHost(def *core.Function, bus *runtime.Bus, log *slog.Logger) *host {
@@ -55,11 +64,11 @@ func newHost(def *core.Function, bus *runtime.Bus, log *slog.Logger) *host {
 			r, err := def.Decode(value)
 			return &r, err
 		},
-		Encode:   func(r *core.Record) []byte { return r.Value },
+		Encode:   func(r *core.Record) []byte { return def.Encode(*r) },
 		Clone:    func(r *core.Record) *core.Record { return new(*r) },
 		Isolated: true, NoteOnly: true,
 	})
-	h.timers = newTimers(h)
+	h.timers, h.space, h.sources = newTimers(h), newSpace(h), newSources(h)
 	for _, kind := range slices.Sorted(maps.Keys(def.Reactions)) {
 		h.reactions = append(h.reactions, &reaction{host: h, kind: kind})
 	}
@@ -70,9 +79,12 @@ func newHost(def *core.Function, bus *runtime.Bus, log *slog.Logger) *host {
 func (h *host) function(version string) spec.Function {
 	f := spec.Custom(h.def.Name, h.def.Grants())
 	f.Version, f.Description = version, "a custom function with one record for each "+h.def.Key
-	f.Ops, f.Jobs = h.ops(), h.jobs()
-	f.Preferred = h.preferred.Store
-	f.Tasks = []func(context.Context){h.relay, h.timers.follow, h.timers.run}
+	f.Ops, f.PrivateOps = h.ops()
+	f.Jobs, f.Preferred, f.Postponed = h.jobs(), h.preferred.Store, h.problems.postponed
+	f.Tasks = []func(context.Context){
+		h.relay, h.timers.follow, h.timers.run, h.runSchedules, h.expire, h.checkRecords, h.space.run, h.sources.run,
+		func(ctx context.Context) { h.publishDefinition(ctx, f) },
+	}
 	for _, r := range h.reactions {
 		f.Tasks = append(f.Tasks, r.run)
 	}

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"encoding/base64"
 	"maps"
 	"slices"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 	"muster/fn/internal/core"
 	"muster/internal/custom"
 	"muster/runtime/spec"
+	"muster/runtime/store"
 	"muster/wire"
 )
 
@@ -24,21 +26,31 @@ const (
 	jobReaction   = "on_"              // followed by a kind; the body is a custom.Transition
 )
 
+// addJob returns all with one more job. The job decides itself when to give up, so that the runtime does
+// not retry it while it still runs.
+func addJob[In any](all []spec.Op, name string, validate func([]byte) error, run func(context.Context, *spec.Request[In]) error) []spec.Op {
+	op := spec.Op{Name: name, IDs: custom.JobKeys("key"), TextKey: true, Changes: true, Timeout: store.TriggerWindow, Validate: validate}
+	return append(all, spec.NewOp[In, struct{}](op, func(ctx context.Context, r *spec.Request[In]) (any, error) { return nil, run(ctx, r) }))
+}
+
+// anyBody is the request of a job that decodes its body itself.
+type anyBody = map[string]jsontext.Value
+
 func (h *host) jobs() (all []spec.Op) {
-	add := func(name, what string, run func(ctx context.Context, id, key string, body []byte) error) {
-		op := spec.Op{Name: name, IDs: custom.JobKeys("key"), Changes: true}
-		all = append(all, spec.NewOp[map[string]jsontext.Value, struct{}](op, func(ctx context.Context, r *spec.Request[map[string]jsontext.Value]) (any, error) {
-			err := run(ctx, r.Origin.Cause, r.IDs[1], r.Data)
-			h.problems.delivered(r.Origin.Cause, what, r.Header, err)
-			return nil, err
-		}))
-	}
 	for _, name := range slices.Sorted(maps.Keys(h.def.Effects)) {
-		add(name, "the effect "+name, func(ctx context.Context, id, key string, body []byte) error {
-			if err := h.def.Effects[name].Run(ctx, id, key, body); err != nil {
-				return core.EffectError(err)
-			}
-			return nil
+		effect := h.def.Effects[name]
+		all = addJob(all, name, effect.Check, func(ctx context.Context, r *spec.Request[anyBody]) error {
+			_, err := h.runEffect(ctx, effect, r.Origin.Cause, core.KeyOf(r.IDs[1]), r.Data)
+			h.problems.delivered(r.Origin.RequestID, "the effect "+name, r.Header, effect.Timeout, err)
+			return err
+		})
+	}
+	all = addJob(all, core.JobAwaited, nil, h.await)
+	add := func(name, what string, run func(ctx context.Context, id, key string, body []byte) error) {
+		all = addJob(all, name, nil, func(ctx context.Context, r *spec.Request[anyBody]) error {
+			err := run(ctx, r.Origin.Cause, core.KeyOf(r.IDs[1]), r.Data)
+			h.problems.delivered(r.Origin.RequestID, what, r.Header, 0, err)
+			return err
 		})
 	}
 	const replay = "a replayed dead letter"
@@ -57,10 +69,20 @@ func (h *host) jobs() (all []spec.Op) {
 	return all
 }
 
+// runEffect makes one attempt at an effect. If the effect is running already, because its job was
+// delivered again after a reconnect, runEffect waits for that attempt instead.
+func (h *host) runEffect(ctx context.Context, effect *core.Effect, id, key string, body []byte) ([]byte, error) {
+	result, err, _ := h.effects.Do(id, func() (any, error) {
+		defer h.problems.ended(h.problems.began("the effect ", effect.Name, key, effect.Timeout))
+		return effect.Run(ctx, id, key, body)
+	})
+	return result.([]byte), err
+}
+
 // deadJob returns a dead letter whose replay runs a job.
 func (h *host) deadJob(job, id, key string, body jsontext.Value, e *wire.Error) core.Message {
 	return core.Message{
-		ID: id, Queue: custom.Jobs(h.def.Name), Op: job, Keys: custom.JobKeys(key), Body: body, Created: h.now(),
+		ID: id, Queue: custom.Jobs(h.def.Name), Op: job, Keys: custom.JobKeys(wire.EscapeKey(key)), Body: body, Created: h.now(),
 		Failure: &core.Failure{Code: e.Code, Message: e.Message},
 	}
 }
@@ -68,7 +90,10 @@ func (h *host) deadJob(job, id, key string, body jsontext.Value, e *wire.Error) 
 // failedSend returns the dead letter for a send that cannot be published. It is not under the
 // target's subject, or a replay by an operator would bypass the function's permissions.
 func (h *host) failedSend(m core.Message, e *wire.Error) core.Message {
-	body, _ := json.Marshal(m) // m was decoded from JSON
+	body, err := json.Marshal(m)
+	if err != nil { // a released build has stored a body that is nested almost too deeply
+		body, e = m.Body, wire.Errorf(e.Code, "%s; the send cannot be replayed", e.Message)
+	}
 	// The id differs for each failure, so that a replay that fails is not dropped as a duplicate.
 	return h.deadJob(jobResend, m.ID+"-"+strconv.FormatInt(m.Created.UnixNano(), 36), m.Queue, body, e)
 }
@@ -76,7 +101,7 @@ func (h *host) failedSend(m core.Message, e *wire.Error) core.Message {
 // unreadable returns the dead letter that preserves an entry of the outbox or a timer which cannot be
 // decoded.
 func (h *host) unreadable(entry wire.Revision) core.Message {
-	body, _ := json.Marshal(map[string][]byte{"value": entry.Value}) // as base64
+	body := []byte(`{"value":"` + base64.StdEncoding.EncodeToString(entry.Value) + `"}`)
 	e := wire.Errorf(wire.CorruptRecord, "key %s of bucket %s cannot be decoded, and was moved here", entry.Key, h.bucket.Bucket())
 	revision := strconv.FormatUint(entry.Revision, 10)
 	return h.deadJob(jobUnreadable, strconv.FormatInt(entry.Time.UnixNano(), 36)+"-"+revision, revision, body, e)

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"reflect"
@@ -18,20 +19,26 @@ import (
 	"muster/wire"
 )
 
-// ops returns the function's own ops, followed by view and list.
-func (h *host) ops() (all []spec.Op) {
+// ops returns the function's public ops, followed by view and list, and its private ops.
+func (h *host) ops() (public, private []spec.Op) {
 	for _, name := range slices.Sorted(maps.Keys(h.def.Ops)) {
 		op := h.def.Ops[name]
-		all = append(all, op.Describe(func(ctx context.Context, r core.Request, respond func(any, error)) { h.change(ctx, op, r, respond) }))
+		described := op.Describe(func(ctx context.Context, r core.Request, respond func(any, error)) { h.serve(ctx, op, r, respond) })
+		if op.Kind == core.Private {
+			private = append(private, described...)
+		} else {
+			public = append(public, described...)
+		}
 	}
 	view := spec.NewHotOp[struct{}, viewReply](spec.Op{
-		Name: "view", Description: "show the record of one " + h.def.Key, IDs: []string{h.def.Key}, Codes: []wire.Code{wire.RecordNotFound, wire.CorruptRecord},
+		Name: "view", Description: "show the record of one " + h.def.Key, IDs: []string{h.def.Key}, TextKey: true,
+		Codes: []wire.Code{wire.RecordNotFound, wire.CorruptRecord},
 	}, h.view)
 	// The schema describes the function's own record type.
 	fields := slices.Collect(reflect.TypeFor[viewReply]().Fields())
 	fields[len(fields)-1].Type = h.def.Record
 	view = view.WithTypes(reflect.TypeFor[struct{}](), reflect.StructOf(fields))
-	return append(all, view, spec.NewOp[wire.Page, listReply](spec.Op{Name: "list", Description: "list the keys of the records"}, h.list))
+	return append(public, view, spec.NewOp[wire.Page, listReply](spec.Op{Name: "list", Description: "list the keys of the records"}, h.list)), private
 }
 
 // encodedReply is a reply that is JSON already.
@@ -40,55 +47,95 @@ type encodedReply []byte
 // AppendJSON implements [payload.Appender].
 func (r encodedReply) AppendJSON(b []byte) []byte { return append(b, r...) }
 
-// change runs a request or a trigger. The reply is stored as the note of its idempotency record.
-func (h *host) change(ctx context.Context, op *core.Op, r core.Request, respond func(any, error)) {
-	in := core.Input{Key: r.Key, ID: nuid.Next(), Time: h.now(), Hops: r.Origin.Hops}
-	var out core.Outcome
+// serve runs a request or a trigger without blocking.
+func (h *host) serve(ctx context.Context, op *core.Op, r core.Request, respond func(any, error)) {
+	in := core.Input{Key: r.Key, ID: nuid.Next(), Hops: r.Origin.Hops, Caller: r.Caller, Trace: r.Origin.Trace}
+	if op.Kind == core.ReadOnly {
+		go func() { respond(h.read(ctx, op, in, r.Body)) }()
+	} else {
+		h.change(ctx, op, in, r, respond)
+	}
+}
+
+func (h *host) read(ctx context.Context, op *core.Op, in core.Input, body []byte) (encodedReply, error) {
+	stored, err := h.records.View(ctx, wire.EscapeKey(in.Key))
+	if err != nil {
+		return nil, h.explain(in.Key, err, false)
+	}
+	out, _, err := h.run(op, in, *stored.Doc, stored.Time, body)
+	return out.Reply, err
+}
+
+// change stores the outcome of an op. The reply is stored as the note of its idempotency record.
+func (h *host) change(ctx context.Context, op *core.Op, in core.Input, r core.Request, respond func(any, error)) {
+	var reply []byte
 	if !r.Origin.Trigger {
-		r.Origin.Note = &out.Reply
+		r.Origin.Note = &reply
 	}
 	var hasActions atomic.Bool // a request that times out is answered while decide may still run
-	decide := func(record *core.Record, _ store.Position) (v store.Decision, err error) {
-		if out, err = op.Run(h.def, in, *record, r.Body); err != nil {
+	decide := func(record *core.Record, at store.Position) (v store.Decision, err error) {
+		out, now, err := h.run(op, in, *record, at.Time, r.Body)
+		if err != nil {
 			return v, err
 		} else if limit := h.bus.MaxValue() - idempotencyOverhead; len(out.Reply) > limit {
 			return v, store.TooLarge("the reply", len(out.Reply), limit)
 		}
-		v = h.apply(record, in, out, r.Origin.Trace)
+		reply = out.Reply
+		v, err = h.apply(record, in.Key, now, out)
 		hasActions.Store(len(v.With) > 0)
-		return v, nil
+		return v, err
 	}
-	h.records.DecideThen(ctx, r.Key, r.Origin, decide, func(result store.Result[*core.Record], err error) {
+	h.records.DecideThen(ctx, wire.EscapeKey(r.Key), r.Origin, decide, func(result store.Result[*core.Record], err error) {
 		if hasActions.Load() {
 			h.wrote(result.Revision)
 		}
+		err = h.explain(r.Key, err, r.Origin.Trigger)
 		if r.Origin.Trigger {
-			h.problems.delivered(r.Origin.RequestID, "a send or trigger for "+op.Name, r.Header, err)
+			h.problems.delivered(r.Origin.RequestID, "a send or trigger for "+op.Name, r.Header, 0, err)
 		}
 		respond(encodedReply(result.Note), err)
 	})
 }
 
+// run runs a handler on a record that last changed at the given time. It returns the handler's time,
+// which is no earlier, although the replicas' estimates of the server's clock differ.
+func (h *host) run(op *core.Op, in core.Input, record core.Record, changed time.Time, body []byte) (core.Outcome, time.Time, error) {
+	if in.Time = h.now(); changed.After(in.Time) {
+		in.Time = changed.UTC()
+	}
+	if h.def.Expired(changed, in.Time) {
+		record = core.Record{}
+	}
+	defer h.problems.ended(h.problems.began("the handler of ", op.Name, in.Key, 0))
+	out, err := op.Run(h.def, in, record, body)
+	return out, in.Time, err
+}
+
 // idempotencyOverhead is the space that an idempotency record needs besides the reply.
 const idempotencyOverhead = 256
 
-// apply sets record to the outcome of a handler, and returns what to write.
-func (h *host) apply(record *core.Record, in core.Input, out core.Outcome, trace string) store.Decision {
+// apply sets record to the outcome of a handler, unless that fails, and returns what to write. Actions
+// for a key without a record are written with a tombstone, whose revision orders them.
+func (h *host) apply(record *core.Record, key string, now time.Time, out core.Outcome) (v store.Decision, err error) {
 	if !out.Changed {
-		return store.Decision{}
+		return v, nil
 	}
-	*record = out.Record
-	v := store.Decision{Changed: true, Removed: out.Deleted}
+	v = store.Decision{Changed: true, Removed: out.Record.Value == nil, Time: now}
+	add := func(e store.Entry, encodeErr error) { v.With, err = append(v.With, e), cmp.Or(err, encodeErr) }
 	if len(out.Messages) > 0 {
-		v.With = append(v.With, outboxEntry(out.Messages, trace))
+		add(outboxEntry(out.Messages))
 	}
 	for name, t := range out.Timers {
-		v.With = append(v.With, timerEntry(timerKey(in.Key, name), t))
+		add(timerEntry(timerKey(key, name), t))
 	}
-	if out.Deleted {
-		v.With = append(v.With, timerEntry(timerKey(in.Key, compactTimer), &core.Timer{Due: in.Time.Add(compactAfter), Body: jsontext.Value("{}")}))
+	if v.Removed {
+		add(timerEntry(timerKey(key, compactTimer), &core.Timer{Due: now.Add(compactAfter), Body: jsontext.Value("{}")}))
 	}
-	return v
+	if err = cmp.Or(err, h.space.admit(*record, out, v)); err != nil {
+		return store.Decision{}, err
+	}
+	*record = out.Record
+	return v, nil
 }
 
 // wrote wakes the background work after a write that may have added to it.
@@ -105,13 +152,13 @@ type viewReply struct {
 }
 
 func (h *host) view(ctx context.Context, r *spec.Request[struct{}], respond func(any, error)) {
-	key := r.IDs[0]
-	h.records.ViewThen(ctx, key, func(result store.Result[*core.Record], err error) {
-		if err == nil && result.Revision == 0 {
+	key := core.KeyOf(r.IDs[0])
+	h.records.ViewThen(ctx, r.IDs[0], func(result store.Result[*core.Record], err error) {
+		if err == nil && (result.Revision == 0 || h.def.Expired(result.Time, h.now())) {
 			err = wire.Errorf(wire.RecordNotFound, "function %s has no record for the %s %s", h.def.Name, h.def.Key, key)
 		}
 		if err != nil {
-			respond(nil, err)
+			respond(nil, h.explain(key, err, false))
 			return
 		}
 		respond(viewReply{key, result.Revision, result.Doc.Value}, nil)
@@ -131,7 +178,10 @@ type listLine struct {
 
 // list returns a page of keys. Deleted keys count towards the limit, so a page may be short.
 func (h *host) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
-	limit, err := spec.CheckPage(r.Body, 1)
+	limit, err := spec.CheckPage(wire.Page{Limit: r.Body.Limit}, 1)
+	if err == nil && r.Body.After != "" {
+		err = wire.CheckKey("after", r.Body.After)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -140,13 +190,14 @@ func (h *host) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error
 		return nil, err
 	}
 	var page listReply
-	keys, page.Next = spec.CutPage(keys, r.Body.After, limit)
+	keys, page.Next = spec.CutPage(keys, wire.EscapeKey(r.Body.After), limit)
+	page.Next = core.KeyOf(page.Next)
 	page.Records, err = parallel.Map(ctx, keys, func(ctx context.Context, key string) (listLine, error) {
 		rev, err := store.Read(ctx, h.bucket, key)
-		if rev.Absent() {
+		if rev.Absent() || h.def.Expired(rev.Time, h.now()) {
 			return listLine{}, err
 		}
-		return listLine{key, rev.Revision, rev.Time}, err
+		return listLine{core.KeyOf(key), rev.Revision, rev.Time}, err
 	})
 	page.Records = slices.DeleteFunc(page.Records, func(l listLine) bool { return l.Key == "" })
 	return page, err

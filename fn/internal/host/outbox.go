@@ -30,23 +30,35 @@ const (
 	outboxPrefix  = "_out."
 	purgeInterval = time.Second
 	maxPublishes  = 64 // in flight
-	effectTimeout = 30 * time.Second
 )
 
-func outboxEntry(messages []core.Message, trace string) store.Entry {
-	for i := range messages {
-		messages[i].Trace = trace
-	}
-	value, _ := json.Marshal(messages) // the bodies are valid JSON
-	return store.Entry{Key: outboxPrefix + nuid.Next(), Value: value, Unconditional: true}
+func outboxEntry(messages []core.Message) (store.Entry, error) {
+	value, err := encode("the sends and effects", messages)
+	return store.Entry{Key: outboxPrefix + nuid.Next(), Value: value, Unconditional: true}, err
 }
 
-// enqueue adds messages to the outbox, without changing a record.
-func (h *host) enqueue(ctx context.Context, messages []core.Message) error {
-	if len(messages) == 0 {
+// encode returns value as JSON. what describes it in the error, which is not retryable.
+func encode[T any](what string, value T) ([]byte, error) {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return nil, wire.Errorf(wire.Internal, "%s cannot be encoded as JSON, and nothing was stored", what).Because(err)
+	}
+	return data, nil
+}
+
+// enqueue adds messages to the outbox, and stores other entries in the same write.
+func (h *host) enqueue(ctx context.Context, messages []core.Message, with ...store.Entry) error {
+	if len(messages) > 0 {
+		entry, err := outboxEntry(messages)
+		if err != nil {
+			return err
+		}
+		with = append([]store.Entry{entry}, with...)
+	}
+	if len(with) == 0 {
 		return nil
 	}
-	return h.write(ctx, outboxEntry(messages, ""))
+	return h.write(ctx, with...)
 }
 
 // write stores entries atomically. An error that is not a conflict is retryable.
@@ -123,7 +135,12 @@ func (h *host) publishAll(ctx context.Context, entries []wire.Revision) bool {
 
 // isMalformed reports whether a stored message lacks a valid subject.
 func isMalformed(m *core.Message) bool {
-	return m == nil || slices.ContainsFunc(append([]string{m.Queue, m.Op}, m.Keys...), func(s string) bool { return !wire.ValidName(s) })
+	return m == nil || !wire.ValidName(m.Queue) || !wire.ValidName(m.Op) || slices.ContainsFunc(m.Keys, func(token string) bool { return !isToken(token) })
+}
+
+func isToken(s string) bool {
+	_, ok := wire.UnescapeKey(s)
+	return ok
 }
 
 // publish stores m as a trigger, or as a dead letter if it has failed or may not be sent.
@@ -151,15 +168,15 @@ func (h *host) publish(ctx context.Context, m core.Message) error {
 // natsMessage returns m as a CloudEvent.
 func (h *host) natsMessage(m core.Message) *nats.Msg {
 	header := nats.Header{
-		wire.HeaderCESpecVersion: {"1.0"}, wire.HeaderCEID: {m.ID}, wire.HeaderCESource: {wire.EventSource("fn/" + h.def.Name)},
+		wire.HeaderCESpecVersion: {"1.0"}, wire.HeaderCEID: {m.ID}, wire.HeaderCESource: {custom.Source(h.def.Name)},
 		wire.HeaderCEType: {wire.Subject(m.Queue, m.Op)}, wire.HeaderCETime: {m.Created.Format(time.RFC3339Nano)},
 		wire.HeaderExpires: {m.Created.Add(store.TriggerWindow).Format(time.RFC3339)}, wire.HeaderHops: {strconv.Itoa(m.Hops)},
 	}
 	if m.Trace != "" {
 		header.Set(wire.HeaderTraceparent, m.Trace)
 	}
-	if m.Queue == custom.Jobs(h.def.Name) {
-		header.Set(wire.HeaderTimeout, effectTimeout.String())
+	if m.Queue == custom.Jobs(h.def.Name) { // only released replicas use this header
+		header.Set(wire.HeaderTimeout, core.EffectTimeout.String())
 	}
 	msg := &nats.Msg{Subject: wire.TriggerSubject(m.Queue, m.Op, m.Keys...), Header: header, Data: m.Body}
 	if m.Failure != nil {

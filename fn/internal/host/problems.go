@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -20,28 +22,38 @@ type problems struct {
 
 	mu      sync.Mutex
 	failing map[string]failure // by the id of the work
+	running map[uint64]running
+	runs    uint64 // the last key of running
+}
+
+// running is a call of the user's code. Go cannot stop one that never returns, so it is reported.
+type running struct {
+	kind, name, key string
+	since           time.Time
+	limit           time.Duration
 }
 
 type failure struct {
 	what, message string
-	queued, last  time.Time // when the work began to wait, and when its latest attempt failed
+	queued, last  time.Time     // when the work began to wait, and when its latest attempt failed
+	limit         time.Duration // of one attempt
 }
 
 const (
 	reportAfter = 10 * time.Second
-	// forgetAfter exceeds the longest attempt plus the longest pause between retries. Another replica
-	// may have taken over.
-	forgetAfter = effectTimeout + 45*time.Second
+	// forgetAfter exceeds the longest pause between retries, plus an attempt that has no limit of its own.
+	// Another replica may have taken over.
+	forgetAfter = 75 * time.Second
 	maxFailing  = 1000
 )
 
 // attempted records the result of one attempt at the work with the given id.
-func (p *problems) attempted(id, what string, err error) { p.record(id, what, time.Now(), err) }
+func (p *problems) attempted(id, what string, err error) { p.record(id, what, time.Now(), 0, err) }
 
 // delivered records the result of one delivery of a trigger. Each delivery may go to another replica,
 // so the age of a send or effect decides whether the failure has lasted. A final error is not a problem
 // here, because dead letters are reported separately.
-func (p *problems) delivered(id, what string, header nats.Header, err error) {
+func (p *problems) delivered(id, what string, header nats.Header, limit time.Duration, err error) {
 	if err != nil && !wire.AsError(err).Retryable() {
 		err = nil
 	}
@@ -49,10 +61,34 @@ func (p *problems) delivered(id, what string, header nats.Header, err error) {
 	if expires, err := time.Parse(time.RFC3339, header.Get(wire.HeaderExpires)); err == nil {
 		queued = expires.Add(-store.TriggerWindow)
 	}
-	p.record(id, what, queued, err)
+	p.record(id, what, queued, limit, err)
 }
 
-func (p *problems) record(id, what string, queued time.Time, err error) {
+// postponed records a trigger that this build does not understand.
+func (p *problems) postponed(in *spec.Inbound, reason *wire.Error) {
+	op := strings.Split(in.Subject, ".")[2]
+	p.delivered(in.RequestID, "a send, effect or trigger for "+op, in.Header, 0, errOtherBuild("waits for another one to handle it: %s", reason.Message))
+}
+
+// began records the start of a call that may take limit, or a moment if that is 0. kind and name
+// together describe it. Pass the result to ended.
+func (p *problems) began(kind, name, key string, limit time.Duration) uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.runs++; p.running == nil {
+		p.running = map[uint64]running{}
+	}
+	p.running[p.runs] = running{kind, name, key, time.Now(), limit}
+	return p.runs
+}
+
+func (p *problems) ended(run uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.running, run)
+}
+
+func (p *problems) record(id, what string, queued time.Time, limit time.Duration, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f, isFailing := p.failing[id]
@@ -60,23 +96,23 @@ func (p *problems) record(id, what string, queued time.Time, err error) {
 	case err == nil:
 		delete(p.failing, id)
 	case isFailing:
-		p.failing[id] = failure{what, wire.AsError(err).Message, f.queued, now}
+		p.failing[id] = failure{what, wire.AsError(err).Message, f.queued, now, limit}
 	case len(p.failing) < maxFailing:
 		if p.failing == nil {
 			p.failing = map[string]failure{}
 		}
-		p.failing[id] = failure{what, wire.AsError(err).Message, queued, now}
+		p.failing[id] = failure{what, wire.AsError(err).Message, queued, now, limit}
 		p.log.Warn("background work failed; retrying", "work", what, "cause", err)
 	}
 }
 
-// list describes the oldest failure of each kind of work that has lasted.
+// list describes the oldest failure of each kind of work that has lasted, and the calls that are stuck.
 func (p *problems) list(now time.Time) (all []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	oldest := map[string]failure{}
 	for id, f := range p.failing {
-		if now.Sub(f.last) > forgetAfter {
+		if now.Sub(f.last) > f.limit+forgetAfter {
 			delete(p.failing, id)
 		} else if o, exists := oldest[f.what]; f.last.Sub(f.queued) >= reportAfter && (!exists || f.queued.Before(o.queued)) {
 			oldest[f.what] = f
@@ -84,6 +120,15 @@ func (p *problems) list(now time.Time) (all []string) {
 	}
 	for _, f := range oldest {
 		all = append(all, fmt.Sprintf("%s has been pending since %s, and fails: %s", f.what, f.queued.UTC().Format(time.RFC3339), f.message))
+	}
+	stuck := map[string]running{}
+	for _, r := range p.running {
+		if o, exists := stuck[r.kind+r.name]; now.Sub(r.since) >= r.limit+reportAfter && (!exists || r.since.Before(o.since)) {
+			stuck[r.kind+r.name] = r
+		}
+	}
+	for what, r := range stuck {
+		all = append(all, fmt.Sprintf("%s has not returned since %s, for the key %q; fix it, and restart the replica", what, r.since.UTC().Format(time.RFC3339), r.key))
 	}
 	slices.Sort(all)
 	return all

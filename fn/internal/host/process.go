@@ -97,9 +97,11 @@ func Run(ctx context.Context, def *core.Function, c Config) (err error) {
 	if err := def.Err(); err != nil {
 		return err
 	}
+	tracer, flushSpans := newTracer(ctx, def.Name, c.Log)
+	defer flushSpans()
 	inbox := func(*nats.Options) string { return custom.Inbox(def.Name) }
 	bus, err := runtime.Connect(runtime.Options{
-		Name: "muster function " + def.Name, Log: c.Log, Custom: true,
+		Name: "muster function " + def.Name, Log: c.Log, Custom: true, Tracer: tracer,
 		Dial: func(options ...nats.Option) (*nats.Conn, error) { return c.Dial(inbox, options...) },
 	})
 	if err != nil {

@@ -108,7 +108,10 @@ func (r *reaction) read(ctx context.Context, after *custom.Cursor) (page custom.
 
 // save stores entries together with the cursor, unless another replica has moved the cursor.
 func (r *reaction) save(ctx context.Context, cursor custom.Cursor, entries []store.Entry) (err error) {
-	value, _ := json.Marshal(cursor) // it was decoded from JSON
+	value, err := encode("the cursor", cursor)
+	if err != nil {
+		return err
+	}
 	r.cursor = nil
 	r.revision, err = r.writeRevision(ctx, append(entries, store.Entry{
 		Key: cursorPrefix + r.kind, Value: value, Follows: r.revision, Header: map[string][]string{wire.HeaderRollup: {wire.RollupSubject}},
@@ -135,13 +138,19 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 	var entries []store.Entry
 	if page.Gap {
 		e := wire.Errorf(wire.RevisionNotFound, "events of the kind %s since %s were discarded before the reaction could read them", r.kind, r.cursor.Time.Format(time.RFC3339))
-		entries = append(entries, outboxEntry([]core.Message{r.deadJob(jobReaction+r.kind, "gap-"+strconv.FormatInt(r.cursor.Time.UnixNano(), 36), "gap", []byte("{}"), e)}, ""))
+		entry, err := outboxEntry([]core.Message{r.deadJob(jobReaction+r.kind, "gap-"+strconv.FormatInt(r.cursor.Time.UnixNano(), 36), "gap", []byte("{}"), e)})
+		if err != nil {
+			return false, err
+		}
+		entries = append(entries, entry)
 	}
 	bytes := 0
 	for _, e := range page.Events {
-		if messages := r.react(e); len(messages) > 0 {
-			entries = append(entries, outboxEntry(messages, ""))
-			bytes += len(entries[len(entries)-1].Value)
+		entry, err := r.react(e)
+		if err != nil {
+			return false, err
+		} else if entry.Value != nil {
+			entries, bytes = append(entries, entry), bytes+len(entry.Value)
 		}
 		if bytes > maxWriteBytes {
 			if err := r.write(ctx, entries...); err != nil {
@@ -158,21 +167,43 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 	return page.More && err == nil, err
 }
 
-// react returns the messages of the reaction to e, or a dead letter if it fails.
-func (r *reaction) react(e custom.Event) []core.Message {
-	messages, err := []core.Message(nil), error(wire.Errorf(wire.CorruptRecord, "%s", e.Error))
-	if e.Error == "" {
-		if messages, err = r.def.Reactions[r.kind].Run(r.def, core.Input{Key: e.Key, ID: e.ID, Time: r.now(), Hops: e.Hops}, e.Transition); err == nil {
-			return messages
-		}
+// react returns the outbox entry with the messages of the reaction to e, if it has any. If the reaction
+// fails, the entry holds a dead letter, so that one bad event blocks no other.
+func (r *reaction) react(e custom.Event) (entry store.Entry, err error) {
+	in := core.Input{Key: core.KeyOf(e.Key), ID: e.ID, Time: r.now(), Hops: e.Hops, Trace: e.Trace}
+	var messages []core.Message
+	if err = wire.Errorf(wire.CorruptRecord, "%s", e.Error); e.Error == "" {
+		messages, err = r.runReaction(in, e.Transition)
 	}
-	r.log.Error("reaction failed", "kind", r.kind, "key", e.Key, "cause", err)
-	body, _ := json.Marshal(e.Transition) // it was decoded from JSON
-	key := e.Key
-	if !wire.ValidName(key) { // written by hand
-		key = "invalid"
+	if err == nil && len(messages) > 0 {
+		entry, err = outboxEntry(messages)
 	}
-	return []core.Message{r.deadJob(jobReaction+r.kind, e.ID, key, body, wire.AsError(err))}
+	if err == nil {
+		return entry, nil
+	}
+	if !isToken(e.Key) { // written by hand
+		in.Key = "invalid"
+	}
+	body, encodeErr := json.Marshal(e.Transition)
+	if encodeErr != nil {
+		body = []byte("{}")
+	}
+	job := r.deadJob(jobReaction+r.kind, e.ID, in.Key, body, wire.AsError(err))
+	if wire.AsError(err).Retryable() { // a later build has written the record, and the job waits for that build
+		job.Failure = nil
+	} else {
+		r.log.Error("reaction failed", "kind", r.kind, "key", in.Key, "cause", err)
+	}
+	if entry, err = outboxEntry([]core.Message{job}); err != nil { // the records are nested too deeply
+		job.Body = []byte("{}")
+		return outboxEntry([]core.Message{job})
+	}
+	return entry, nil
+}
+
+func (r *reaction) runReaction(in core.Input, t custom.Transition) ([]core.Message, error) {
+	defer r.problems.ended(r.problems.began("the reaction to ", r.kind, in.Key, 0))
+	return r.def.Reactions[r.kind].Run(r.def, in, t)
 }
 
 // replay runs the reaction for a replayed dead letter. It does nothing if that has no event.
@@ -180,10 +211,8 @@ func (r *reaction) replay(ctx context.Context, id, key string, body []byte) erro
 	var t custom.Transition
 	if err := json.Unmarshal(body, &t); err != nil {
 		return wire.Invalid("", "the body is not an event")
-	} else if len(t.Before)+len(t.After) == 0 {
-		return nil
 	}
-	messages, err := r.def.Reactions[r.kind].Run(r.def, core.Input{Key: key, ID: id, Time: r.now()}, t)
+	messages, err := r.runReaction(core.Input{Key: key, ID: id, Time: r.now()}, t)
 	if err != nil {
 		return err
 	}

@@ -78,7 +78,7 @@ func (r *reporter) checks(ctx context.Context) []spec.Check {
 	for _, reaction := range r.reactions {
 		checks = append(checks, reaction.check())
 	}
-	return append(checks, r.timers.check())
+	return slices.Concat(checks, r.sources.checks(), []spec.Check{r.readable.check(), r.timers.check()})
 }
 
 // run reports until ctx ends. It calls onReady after the first report of a ready replica.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -49,16 +50,9 @@ func (t *timers) fire(parent context.Context, w *waiting) (again bool) {
 	case name == compactTimer:
 		err = t.compact(ctx, key, stored)
 	default:
-		err = t.runOp(ctx, stored, timer)
 		outOfTime := w.failures > 0 && t.now().Sub(time.Unix(w.failingFrom, 0)) > store.TriggerWindow
-		if errors.Is(err, errNotDue) {
+		if err = t.runDue(ctx, due{timer, stored, removal(stored.Key), key, byTimer + name}, outOfTime); errors.Is(err, errNotDue) {
 			return true // the next attempt finds out what has happened
-		} else if e := wire.AsError(err); err != nil && (!e.Retryable() || outOfTime) {
-			t.log.Warn("timer failed", "key", key, "timer", name, "cause", err)
-			err = t.drop(ctx, stored, core.Message{
-				ID: timer.ID, Queue: t.def.Name, Op: timer.Op, Keys: []string{key}, Body: timer.Body, Created: timer.Due,
-				Failure: &core.Failure{Code: e.Code, Message: "timer " + name + ": " + e.Message},
-			})
 		}
 	}
 	if parent.Err() == nil {
@@ -67,66 +61,90 @@ func (t *timers) fire(parent context.Context, w *waiting) (again bool) {
 	return err != nil
 }
 
-// runOp runs the op of a timer that was read as stored, and removes the timer in the same write.
-func (t *timers) runOp(ctx context.Context, stored wire.Revision, timer core.Timer) error {
-	key, name := splitTimerKey(stored.Key)
-	op := t.def.Ops[timer.Op]
-	switch {
-	case op == nil:
-		return wire.Invalid("", "the function has no op %s", timer.Op)
-	case timer.Hops > wire.HopsMax:
-		return wire.Errorf(wire.HopLimitExceeded, "a chain of more than %d sends and immediate timers led to this one; check the function for a loop", wire.HopsMax)
-	}
-	if err := op.Check(timer.Body); err != nil {
+// due is a timer or a tick whose time has come.
+type due struct {
+	core.Timer
+	stored wire.Revision // as it was read
+	next   store.Entry   // replaces stored, in the same write as the op's change
+	key    string        // of the record
+	by     string        // the author of the change, as KIND:NAME
+}
+
+// runDue runs the op of d. If that fails for good, or isLast is true, it stores a dead letter instead.
+func (h *host) runDue(ctx context.Context, d due, isLast bool) error {
+	d.next = following(d.stored, d.next)
+	isStored, err := h.runOp(ctx, d)
+	if isStored || errors.Is(err, errNotDue) {
 		return err
+	} else if err == nil { // the record needs no new revision
+		return h.write(ctx, d.next)
 	}
-	in := core.Input{Key: key, ID: nuid.Next(), Time: t.now(), Hops: timer.Hops}
-	origin, runs := store.Origin{By: byTimer + name, Cause: timer.ID, Hops: timer.Hops}, 0
-	result, err := t.records.UpdateAlone(ctx, key, origin, func(record *core.Record, _ store.Position) (v store.Decision, err error) {
+	e := wire.AsError(h.explain(d.key, err, true))
+	if e.Retryable() && !isLast {
+		return e
+	}
+	h.log.Warn("timer failed", "key", d.key, "timer", d.by, "cause", e)
+	failure := &core.Failure{Code: e.Code, Message: strings.Replace(d.by, ":", " ", 1) + ": " + e.Message}
+	return h.enqueue(ctx, []core.Message{h.def.To(core.Message{ID: d.ID, Body: d.Body, Created: d.Due, Failure: failure}, d.Op, d.key)}, d.next)
+}
+
+// runOp runs the op of d, and reports whether it has stored a change together with d.next.
+func (h *host) runOp(ctx context.Context, d due) (isStored bool, err error) {
+	op := h.def.Ops[d.Op]
+	switch {
+	case op == nil || op.Kind == core.ReadOnly:
+		return false, errOtherBuild("has no op %s that changes a record", d.Op)
+	case d.Hops > wire.HopsMax:
+		return false, wire.Errorf(wire.HopLimitExceeded, "a chain of more than %d sends and immediate timers led to this one; check the function for a loop", wire.HopsMax)
+	}
+	if err := op.Check(d.Body); err != nil {
+		return false, errOtherBuild("rejects the request for %s: %s", d.Op, wire.AsError(err).Message)
+	}
+	in := core.Input{Key: d.key, ID: nuid.Next(), Hops: d.Hops, Trace: d.Trace}
+	origin, runs := store.Origin{By: d.by, Cause: d.ID, Hops: d.Hops, Trace: d.Trace}, 0
+	result, err := h.records.UpdateAlone(ctx, wire.EscapeKey(d.key), origin, func(record *core.Record, at store.Position) (v store.Decision, err error) {
 		// A conflict may have been on the timer, in which case no further attempt could succeed.
 		if runs++; runs > 1 {
-			if current, err := store.Read(ctx, t.bucket, stored.Key); err != nil || current.Revision != stored.Revision {
+			if current, err := store.Read(ctx, h.bucket, d.stored.Key); err != nil || current.Revision != d.stored.Revision {
 				return v, cmp.Or(err, errNotDue)
 			}
 		}
-		out, err := op.Run(t.def, in, *record, timer.Body)
-		if err != nil {
-			return v, err
+		out, now, err := h.run(op, in, *record, at.Time, d.Body)
+		if err == nil {
+			v, err = h.apply(record, d.key, now, out)
 		}
-		v = t.apply(record, in, out, "")
-		i := slices.IndexFunc(v.With, func(e store.Entry) bool { return e.Key == stored.Key })
-		if i < 0 { // the handler has not set the timer again
-			i, v.With = len(v.With), append(v.With, timerEntry(stored.Key, nil))
+		if i := slices.IndexFunc(v.With, func(e store.Entry) bool { return e.Key == d.stored.Key }); i >= 0 {
+			v.With[i] = following(d.stored, v.With[i]) // the handler has set or cancelled the timer
+		} else {
+			v.With = append(v.With, d.next)
 		}
-		v.With[i].Follows, v.With[i].Unconditional = stored.Revision, false
-		return v, nil
+		return v, err
 	})
-	if err == nil && !result.Changed { // the record needs no new revision
-		return t.drop(ctx, stored)
-	} else if err == nil {
-		t.wrote(result.Revision)
+	if err == nil && result.Changed {
+		h.wrote(result.Revision)
 	}
-	return err
+	return err == nil && result.Changed, err
+}
+
+// errOtherBuild is the error for work that another build of the function has stored. It is retryable,
+// because that build may run beside this one, or replace it.
+func errOtherBuild(format string, args ...any) *wire.Error {
+	return wire.Errorf(wire.Unavailable, "this build "+format, args...)
 }
 
 // drop removes a timer, unless it has changed, and adds messages to the outbox in the same write.
-func (t *timers) drop(ctx context.Context, stored wire.Revision, messages ...core.Message) error {
-	marker := timerEntry(stored.Key, nil)
-	marker.Follows, marker.Unconditional = stored.Revision, false
-	if len(messages) == 0 {
-		return t.write(ctx, marker)
-	}
-	return t.write(ctx, outboxEntry(messages, ""), marker)
+func (h *host) drop(ctx context.Context, stored wire.Revision, messages ...core.Message) error {
+	return h.enqueue(ctx, messages, following(stored, removal(stored.Key)))
 }
 
 // compact erases the history of a record that is still deleted, once it has become events.
 func (t *timers) compact(ctx context.Context, key string, timer wire.Revision) error {
-	last, err := store.Read(ctx, t.bucket, key)
+	last, err := store.Read(ctx, t.bucket, wire.EscapeKey(key))
 	if err == nil && last.Marker {
 		if copied, _ := t.bucket.Taken(); copied < last.Revision {
 			return wire.Errorf(wire.Unavailable, "the deletion of %s has not become an event yet", key)
 		}
-		err = t.bucket.Purge(ctx, key, last.Revision)
+		err = t.bucket.Purge(ctx, wire.EscapeKey(key), last.Revision)
 	}
 	if err != nil {
 		return err

@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-json-experiment/json"
-
 	"muster/fn/internal/core"
 	"muster/internal/custom"
 	"muster/runtime/backoff"
@@ -31,23 +29,39 @@ const (
 	pageTimeout = 2 * time.Second
 )
 
-func timerKey(key, name string) string { return custom.TimerPrefix + key + "." + name }
+func timerKey(key, name string) string { return custom.TimerPrefix + wire.EscapeKey(key) + "." + name }
 
 // splitTimerKey reverses timerKey.
 func splitTimerKey(bucketKey string) (key, name string) {
 	key, name, _ = strings.Cut(strings.TrimPrefix(bucketKey, custom.TimerPrefix), ".")
-	return key, name
+	return core.KeyOf(key), name
 }
 
-// timerEntry returns the entry that sets a timer, or removes it if t is nil. It erases the key's
-// history, so that nothing reappears when the marker expires.
-func timerEntry(bucketKey string, t *core.Timer) store.Entry {
-	e := store.Entry{Key: bucketKey, Header: map[string][]string{wire.HeaderRollup: {wire.RollupSubject}}, Unconditional: true}
+// timerEntry returns the entry that sets a timer, or removes it if t is nil.
+func timerEntry(bucketKey string, t *core.Timer) (store.Entry, error) {
 	if t == nil {
-		e.Header[wire.HeaderKVOperation], e.TTL = []string{wire.KVPurge}, markerTTL
-	} else {
-		e.Value, _ = json.Marshal(t) // the body is valid JSON, and a delay is at most 292 years
+		return removal(bucketKey), nil
 	}
+	value, err := encode("a timer", t)
+	return replacement(bucketKey, value), err
+}
+
+// replacement returns an entry that erases its key's history, so that nothing reappears when a later
+// marker expires.
+func replacement(bucketKey string, value []byte) store.Entry {
+	return store.Entry{Key: bucketKey, Value: value, Header: map[string][]string{wire.HeaderRollup: {wire.RollupSubject}}, Unconditional: true}
+}
+
+// removal returns an entry that removes a key.
+func removal(bucketKey string) store.Entry {
+	e := replacement(bucketKey, nil)
+	e.Header[wire.HeaderKVOperation], e.TTL = []string{wire.KVPurge}, markerTTL
+	return e
+}
+
+// following returns e on the condition that its key is still at the revision of stored.
+func following(stored wire.Revision, e store.Entry) store.Entry {
+	e.Follows, e.Unconditional = stored.Revision, false
 	return e
 }
 

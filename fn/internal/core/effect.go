@@ -1,0 +1,140 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"muster/internal/custom"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// This file defines effects, and how the outcome of an effect or a send returns to an op.
+
+// The default and the longest time limit of an attempt at an effect.
+const (
+	EffectTimeout    = 30 * time.Second
+	MaxEffectTimeout = 12 * time.Hour
+)
+
+// Effect is a handler that may do I/O.
+type Effect struct {
+	Name    string
+	Timeout time.Duration
+
+	request spec.Op // checks the bodies
+	run     func(ctx context.Context, id, key string, body []byte) (result []byte, err error)
+}
+
+// AddEffect adds an effect to f.
+func AddEffect[In, Out any](f *Function, name string, timeout time.Duration, handler func(ctx context.Context, id, key string, in In) (Out, error)) {
+	f.checkNew("effect", name)
+	f.check("request of effect "+name, checkType[In]())
+	f.check("result of effect "+name, checkType[Out]())
+	if timeout <= 0 || timeout > MaxEffectTimeout {
+		f.check("effect "+name, fmt.Errorf("the time limit must be positive and at most %v, not %v", MaxEffectTimeout, timeout))
+	}
+	request := spec.Op{Required: true, Validate: checkDepth}.WithTypes(reflect.TypeFor[In](), nil)
+	f.Effects[name] = &Effect{name, timeout, request, func(ctx context.Context, id, key string, body []byte) ([]byte, error) {
+		var in In
+		if err := unmarshalUnlessEmpty(body, &in); err != nil {
+			return nil, wire.AsError(err)
+		}
+		out, err := handler(ctx, id, key, in)
+		if err != nil {
+			return nil, err
+		}
+		return encodeValue("the result", &out)
+	}}
+}
+
+// Check returns an error if the effect would reject a body as malformed.
+func (e *Effect) Check(body []byte) error { return e.request.Check(body) }
+
+// Run makes one attempt, with a body that [Effect.Check] accepts. It waits for the handler even after
+// the time limit, so a late success counts. The error is a [*wire.Error], which is retryable unless the
+// handler has chosen a code or panicked.
+func (e *Effect) Run(ctx context.Context, id, key string, body []byte) (result []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+	defer cancel()
+	err = store.CatchPanic(func() (err error) { result, err = e.run(ctx, id, key, body); return err })
+	_, hasCode := errors.AsType[*code](err)
+	_, isWire := errors.AsType[*wire.Error](err)
+	_, isPanic := errors.AsType[*store.Panic](err)
+	switch {
+	case err == nil:
+		return result, nil
+	case isPanic:
+		return nil, wire.Errorf(wire.Internal, "the effect %s panicked; the function's log has the stack trace", e.Name).Because(err)
+	case hasCode, isWire:
+		return nil, WireError(err)
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return nil, wire.Errorf(wire.Unavailable, "the time limit of %v has passed: %v", e.Timeout, err)
+	}
+	return nil, wire.Errorf(wire.Unavailable, "%v", err)
+}
+
+// JobAwaited is the job that carries out an [Awaited].
+const JobAwaited = "with_reply"
+
+// ReplyTo names the private ops that receive an outcome. Either may be "".
+type ReplyTo struct {
+	Result  string `json:"result,omitzero"`
+	Failure string `json:"failure,omitzero"`
+}
+
+// Awaited is an effect or a send whose outcome returns to the record that asked for it. It travels in
+// the body of a job, where a replica that does not know of results cannot lose its ReplyTo.
+type Awaited struct {
+	Function string         `json:"function,omitzero"` // the target of a send; "" for an effect
+	Op       string         `json:"op"`                // or the effect
+	Keys     []string       `json:"keys,omitempty"`    // of a send, as tokens
+	Body     jsontext.Value `json:"body"`
+	ReplyTo  ReplyTo        `json:"reply_to"`
+}
+
+// Name describes a for an operator.
+func (a Awaited) Name() string {
+	if a.Function == "" {
+		return "the effect " + a.Op
+	}
+	return "the send to " + a.Function + "." + a.Op
+}
+
+// Outcome returns the messages that deliver the result of a, or its final failure if that is not nil.
+// in describes a's job. isHandled is false for a failure that no op receives.
+func (f *Function) Outcome(a Awaited, in Input, result []byte, failure *wire.Error) (messages []Message, isHandled bool, err error) {
+	op := a.ReplyTo.Result
+	if failure != nil {
+		op = a.ReplyTo.Failure
+		// An error with a status below 500 is an answer. After any other, an attempt may have succeeded.
+		result, err = json.Marshal(struct {
+			Failure
+			Unknown bool           `json:"unknown,omitzero"`
+			Request jsontext.Value `json:"request"`
+		}{Failure{failure.Code, strings.ToValidUTF8(failure.Message, "\uFFFD")}, failure.Status() >= 500 || failure.Retryable(), a.Body})
+	}
+	if op == "" || err != nil {
+		return nil, failure == nil, err
+	}
+	return []Message{{
+		ID: in.ID + "-r", Queue: f.Name, Op: resultPrefix + op, Keys: custom.JobKeys(wire.EscapeKey(in.Key)),
+		Body: result, Hops: in.Hops, Created: in.Time, Trace: in.Trace,
+	}}, true, nil
+}
+
+// Target returns the op that one of f's own messages requests, or nil, and the check of its body.
+func (f *Function) Target(m Message) (op *Op, check func(*Op, []byte) error) {
+	if name, isResult := strings.CutPrefix(m.Op, resultPrefix); isResult {
+		return f.Ops[name], (*Op).CheckResult
+	}
+	return f.Ops[strings.TrimPrefix(m.Op, privatePrefix)], (*Op).Check
+}

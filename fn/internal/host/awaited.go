@@ -1,0 +1,144 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"muster/fn/internal/core"
+	"muster/internal/ctxtime"
+	"muster/internal/custom"
+	"muster/runtime/backoff"
+	"muster/runtime/spec"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// This file carries out the effects and sends whose outcome returns to an op. Each is a job, and may be
+// attempted several times. The first attempt with an outcome adds it to the outbox, atomically with a key
+// that must not exist yet, so there is only one.
+
+const (
+	donePrefix = "_done."
+	// lastAttemptWithin exceeds the time in which the runtime would dead-letter a job instead of retrying it.
+	lastAttemptWithin = 5 * time.Minute
+	sendTimeout       = 10 * time.Second
+)
+
+// await makes one attempt at an awaited effect or send.
+func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err error) {
+	a, limit := r.Body, time.Duration(0)
+	if effect := h.def.Effects[a.Op]; effect != nil && a.Function == "" {
+		limit = effect.Timeout
+	}
+	defer func() { h.problems.delivered(r.Origin.RequestID, a.Name(), r.Header, limit, err) }()
+	done, err := store.Read(ctx, h.bucket, donePrefix+r.Origin.RequestID)
+	if err != nil || !done.Absent() {
+		return err
+	}
+	in := core.Input{Key: core.KeyOf(r.IDs[1]), ID: r.Origin.Cause, Hops: r.Origin.Hops, Trace: r.Origin.Trace}
+	result, err := h.attempt(ctx, a, in)
+	var failure *wire.Error
+	if err != nil {
+		failure = wire.AsError(err)
+		expires, parseErr := time.Parse(time.RFC3339, wire.Revision{Header: r.Header}.First(wire.HeaderExpires))
+		isLast := parseErr == nil && time.Until(expires) < lastAttemptWithin
+		// A replica that has lost the job must not store a failure, because the next attempt may succeed.
+		if failure.Retryable() && !isLast || !store.Awaited(ctx) {
+			return failure
+		}
+	}
+	in.Time = h.now()
+	messages, isHandled, err := h.def.Outcome(a, in, result, failure)
+	if err != nil {
+		return err
+	} else if !isHandled {
+		return failure
+	} else if failure != nil && failure.Status() >= 500 {
+		h.log.Error("awaited work failed", "work", a.Name(), "key", in.Key, "cause", failure)
+	}
+	marker := store.Entry{Key: donePrefix + r.Origin.RequestID, Follows: done.Revision, TTL: store.TriggerIdempotencyTTL}
+	// Retry the write here, because a retry of the job would run the effect again.
+	for failures := 0; ; failures++ {
+		err := h.enqueue(context.WithoutCancel(ctx), messages, marker)
+		if _, isConflict := errors.AsType[*store.Conflict](err); err == nil {
+			return nil
+		} else if isConflict { // or only another write in flight
+			if done, err := store.Read(ctx, h.bucket, marker.Key); err == nil && !done.Absent() {
+				return nil
+			}
+		}
+		h.problems.attempted(r.Origin.RequestID, "storing the outcome of "+a.Name(), err)
+		if !ctxtime.Sleep(ctx, backoff.After(failures, pollInterval, 2*time.Second)) || !store.Awaited(ctx) {
+			return wire.Errorf(wire.Unavailable, "its outcome could not be stored").Because(err)
+		}
+	}
+}
+
+// attempt returns the result of an effect, or the reply to a send. in describes its job.
+func (h *host) attempt(ctx context.Context, a core.Awaited, in core.Input) ([]byte, error) {
+	if a.Function == "" {
+		effect := h.def.Effects[a.Op]
+		if effect == nil {
+			return nil, errOtherBuild("has no effect %s", a.Op)
+		} else if err := effect.Check(a.Body); err != nil {
+			return nil, errOtherBuild("rejects the request for %s: %s", a.Op, wire.AsError(err).Message)
+		}
+		return h.runEffect(ctx, effect, in.ID, in.Key, a.Body)
+	}
+	if len(a.Keys) == 0 || isMalformed(&core.Message{Queue: a.Function, Op: a.Op, Keys: a.Keys}) {
+		return nil, wire.Invalid("", "the body is not a send")
+	}
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	defer cancel()
+	if a.Function == h.def.Name {
+		return h.requestOwn(ctx, a, in)
+	}
+	var reply jsontext.Value
+	send := custom.Send{ID: in.ID, Keys: a.Keys, Body: a.Body, Hops: in.Hops, Expires: h.now().Add(store.TriggerWindow).Format(time.RFC3339)}
+	err := h.askRegistry(ctx, custom.SendSubject(h.def.Name, a.Function, a.Op), traced{send, in.Trace}, &reply)
+	if err == nil && custom.DeeperThan(reply, custom.MaxDepth) {
+		err = wire.Errorf(wire.Internal, "the send was applied, but its reply is nested more than %d deep", custom.MaxDepth)
+	}
+	return reply, err
+}
+
+// traced is a send with the header of its trace.
+type traced struct {
+	custom.Send
+	trace string
+}
+
+// Headers is called by [runtime.Bus.Ask].
+func (t traced) Headers() map[string]string {
+	return map[string]string{wire.HeaderTraceparent: t.trace}
+}
+
+// requestOwn runs one of the function's own ops, which may be private, and returns its reply.
+func (h *host) requestOwn(ctx context.Context, a core.Awaited, in core.Input) (reply []byte, err error) {
+	op := h.def.Ops[a.Op]
+	if op == nil {
+		return nil, errOtherBuild("has no op %s", a.Op)
+	} else if err := op.Check(a.Body); err != nil {
+		return nil, errOtherBuild("rejects the request for %s: %s", a.Op, wire.AsError(err).Message)
+	}
+	source := custom.Source(h.def.Name)
+	origin := store.Origin{RequestID: wire.TriggerID(source, in.ID), By: wire.ByTrigger + source, Cause: in.ID, Trace: in.Trace, Hops: in.Hops, Lasting: true}
+	origin.MemoKey = wire.TriggerIdempotencyKey(a.Op, a.Keys, origin.RequestID)
+	type outcome struct {
+		reply encodedReply
+		err   error
+	}
+	replied := make(chan outcome, 1)
+	h.serve(ctx, op, core.Request{Key: core.KeyOf(a.Keys[0]), Body: a.Body, Origin: origin}, func(reply any, err error) {
+		replied <- outcome{reply.(encodedReply), err}
+	})
+	select {
+	case o := <-replied:
+		return o.reply, o.err
+	case <-ctx.Done():
+		return nil, wire.Errorf(wire.DeadlineExceeded, "%s has not replied in time", a.Op)
+	}
+}

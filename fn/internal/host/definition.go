@@ -1,0 +1,9 @@
+package host
+
+import (
+	"context"
+
+	"muster/runtime/spec"
+)
+
+func (h *host) publishDefinition(context.Context, spec.Function) {}
