@@ -1,93 +1,142 @@
 package otlp
 
 import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"math/rand/v2"
+	"net"
 	"net/http"
-	"net/url"
+	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
-	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
-	sdk "go.opentelemetry.io/otel/sdk/trace"
+	"github.com/go-json-experiment/json"
+
+	"muster/internal/ctxtime"
 )
 
-const maxRedirects = 10
+const (
+	maxRedirects     = 10
+	maxResponseBytes = 64 << 10
+	// The pause between attempts doubles from firstPause to maxPause.
+	firstPause = 250 * time.Millisecond
+	maxPause   = 5 * time.Second
+)
 
-// retry shortens the initial delay from otlptracehttp's default of 5 s, so that several attempts
-// fit into the export timeout.
-var retry = otlptracehttp.RetryConfig{Enabled: true, InitialInterval: 250 * time.Millisecond, MaxInterval: 5 * time.Second, MaxElapsedTime: time.Minute}
-
-// exporter sends spans to an OpenTelemetry collector through otlptracehttp. It adds a timeout, and
-// logs when exports start and stop failing instead of once per batch.
+// exporter sends spans to an OpenTelemetry collector over HTTP. Its errors quote neither the endpoint,
+// which may hold a token, nor a response, which may echo the endpoint.
 type exporter struct {
-	sdk.SpanExporter
-	timeout time.Duration // per batch; 0 means no limit
-	log     *slog.Logger
-	failing atomic.Bool // whether the last export failed
+	*settings
+	resource  message
+	client    *http.Client
+	log       *slog.Logger
+	isFailing bool // the last export failed
 }
 
-func newExporter(ctx context.Context, s *settings, log *slog.Logger) (*exporter, error) {
-	base := http.DefaultTransport.(*http.Transport).Clone()
-	base.TLSClientConfig = s.tls
-	inner, err := otlptracehttp.New(ctx,
-		otlptracehttp.WithEndpointURL(s.endpoint.Scheme+"://"+s.endpoint.Host+"/"),
-		otlptracehttp.WithHeaders(s.headers),
-		otlptracehttp.WithRetry(retry),
-		otlptracehttp.WithTLSClientConfig(s.tls), // nil for http://, where otlptracehttp rejects a TLS config
-		otlptracehttp.WithHTTPClient(&http.Client{
-			Transport: transport{s.endpoint, &http.Client{Transport: base, CheckRedirect: checkRedirect}},
-		}))
-	if err != nil {
-		return nil, fmt.Errorf("start the OTLP exporter: %w", err)
-	}
-	return &exporter{SpanExporter: inner, timeout: s.timeout, log: log}, nil
+func newExporter(s *settings, resource map[string]string, log *slog.Logger) *exporter {
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.tls, ForceAttemptHTTP2: true, IdleConnTimeout: 90 * time.Second}
+	return &exporter{settings: s, resource: resourceOf(resource), log: log, client: &http.Client{Transport: transport, CheckRedirect: checkRedirect}}
 }
 
-// ExportSpans implements [sdk.SpanExporter]. It always returns nil, because the SDK would log every
-// error again.
-func (e *exporter) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) error {
+// export sends a batch or drops it. It logs when exports start and stop failing, not once per batch.
+func (e *exporter) export(ctx context.Context, batch []*span) {
 	if e.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, e.timeout)
 		defer cancel()
 	}
-	err := e.SpanExporter.ExportSpans(ctx, spans)
-	switch wasFailing := e.failing.Swap(err != nil); {
-	case err != nil && !wasFailing:
+	body, err := e.encode(batch)
+	if err == nil {
+		err = e.send(ctx, body)
+	}
+	switch {
+	case err != nil && !e.isFailing:
 		e.log.Warn("span export failed; dropping spans until the collector accepts them", "cause", err)
-	case err == nil && wasFailing:
+	case err == nil && e.isFailing:
 		e.log.Info("span export recovered")
 	}
-	return nil
+	e.isFailing = err != nil
 }
 
-// transport sends otlptracehttp's requests to the full endpoint URL; otlptracehttp itself is given
-// only the scheme and host. Given the full URL, otlptracehttp would drop its credentials and query,
-// and would quote its path, which may hold a token, in errors. Because a response may echo that
-// path, transport also replaces the body of an error response with the status line.
-type transport struct {
-	endpoint *url.URL
-	client   *http.Client
+func (e *exporter) encode(batch []*span) (body []byte, err error) {
+	if request := exportRequest(e.resource, batch); e.isJSON {
+		body, err = json.Marshal(request)
+	} else {
+		body = request.appendProto(nil)
+	}
+	if err != nil || !e.isGzip {
+		return body, err
+	}
+	var compressed bytes.Buffer
+	w := gzip.NewWriter(&compressed)
+	_, err = w.Write(body)
+	err = cmp.Or(err, w.Close())
+	return compressed.Bytes(), err
 }
 
-func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	r = r.Clone(r.Context())
-	r.URL = t.endpoint
-	reply, err := t.client.Do(r)
+// temporary is a failure that another attempt may overcome.
+type temporary struct {
+	error
+	retryAfter time.Duration // as the collector has asked
+}
+
+// send repeats a request until it succeeds, it fails permanently, or ctx ends.
+func (e *exporter) send(ctx context.Context, body []byte) error {
+	for pause := firstPause; ; pause = min(2*pause, maxPause) {
+		err := e.post(ctx, body)
+		failure, isTemporary := errors.AsType[temporary](err)
+		if !isTemporary {
+			return err
+		}
+		if ctxtime.Sleep(ctx, max(failure.retryAfter, pause/2+rand.N(pause))); ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+func (e *exporter) post(ctx context.Context, body []byte) error {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, e.endpoint.String(), bytes.NewReader(body))
 	if err != nil {
-		return nil, errors.Unwrap(err) // strip the *url.Error, which quotes the URL
+		return errors.Unwrap(err) // strip the *url.Error, which quotes the URL
 	}
-	if reply.StatusCode/100 != 2 {
-		reply.Body.Close()
-		reply.Body, reply.ContentLength = io.NopCloser(strings.NewReader(reply.Status)), -1
-		reply.Header.Del("Content-Encoding")
+	for name, value := range e.headers {
+		r.Header.Set(name, value)
 	}
-	return reply, nil
+	r.Header.Set("Content-Type", "application/x-protobuf")
+	if e.isJSON {
+		r.Header.Set("Content-Type", "application/json")
+	}
+	if e.isGzip {
+		r.Header.Set("Content-Encoding", "gzip")
+	}
+	response, err := e.client.Do(r)
+	if err != nil {
+		err = errors.Unwrap(err) // as above
+		if _, isNetwork := errors.AsType[net.Error](err); isNetwork || errors.Is(err, io.EOF) {
+			return temporary{error: err}
+		}
+		return err
+	}
+	defer response.Body.Close()
+	text, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes)) // the status decides
+	err = fmt.Errorf("the collector answered %d %s", response.StatusCode, http.StatusText(response.StatusCode))
+	switch status := response.StatusCode; {
+	case status == http.StatusTooManyRequests, status >= http.StatusBadGateway && status <= http.StatusGatewayTimeout:
+		seconds, _ := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 16) // 0 if absent or a date
+		return temporary{err, time.Duration(seconds) * time.Second}
+	case status/100 != 2:
+		return err
+	}
+	if count := rejectedSpans(text, strings.HasPrefix(response.Header.Get("Content-Type"), "application/json")); count > 0 {
+		return fmt.Errorf("%d spans rejected; the collector's log may say why", count)
+	}
+	return nil
 }
 
 // checkRedirect rejects the redirects 301, 302 and 303, and overly long redirect chains. Those
