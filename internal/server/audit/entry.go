@@ -52,6 +52,7 @@ const (
 // routine lists the ops that running programs repeat by themselves. Only their refusals are recorded.
 var routine = []string{
 	"resolve.register", "resolve.heartbeat", "resolve.deregister", "resolve.announce", "file.put", "file.fetch", "registry.report", "registry.events",
+	"registry.define", "registry.grow", "registry.send", "registry.subscribe",
 }
 
 // OfRequest describes a request that a built-in function has answered with either reply or failure.
