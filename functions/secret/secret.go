@@ -5,9 +5,9 @@
 // names one version, so setting a secret changes no agent. If the replicas have a key, the values are
 // sealed with it.
 //
-// A value leaves the bucket only in a reply to a hive whose declaration names its version. The
-// function therefore has no triggers, no events and no op that shows a value. Its errors never quote a
-// request body.
+// A value leaves the bucket only in a reply to a hive whose declaration names its version, or
+// through [WebhookKeys]. The function therefore has no triggers, no events and no op that shows a value.
+// Its errors never quote a request body.
 package secret
 
 import (

@@ -9,6 +9,7 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -65,6 +66,8 @@ type Node struct {
 	auth  *authenticator
 	log   *usersLog
 	disk  diskState
+
+	clientTLS *tls.Config // presents the node's certificate
 
 	graceEnds time.Time // when the time for a healthy start is over
 

@@ -58,6 +58,7 @@ func (n *Node) natsOptions() (*server.Options, error) {
 		hosts = append(hosts, a.Host)
 	}
 	clientTLS, routeTLS := n.store.ca.NodeTLS(hosts, time.Now)
+	n.clientTLS = clientTLS.Clone()
 	clientTLS.GetConfigForClient = n.auth.rejectWhileStarting
 
 	o.ServerName, o.StoreDir = n.self().name(), n.store.path(dataDir)
