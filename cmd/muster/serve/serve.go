@@ -27,6 +27,7 @@ import (
 	"muster/internal/gctune"
 	"muster/internal/seal"
 	"muster/internal/server/builtin"
+	"muster/internal/server/ingress"
 	"muster/internal/server/pki"
 	"muster/runtime"
 	"muster/runtime/otlp"
@@ -54,7 +55,9 @@ type process struct {
 	fns        []runtime.Function // definitions of the functions to serve
 	running    []*runtime.Service // the running instance of each function
 	http       *runtime.HTTP
-	flushSpans func() // exports the trace spans that are still buffered
+	metrics    *prometheus.Registry
+	ingress    *ingress.Ingress // nil without --ingress
+	flushSpans func()           // exports the trace spans that are still buffered
 	log        *slog.Logger
 }
 
@@ -82,8 +85,8 @@ func startProcess(ctx context.Context, options runtime.Options, c processConfig,
 		flushSpans()
 		return nil, err
 	}
-	p := &process{bus: bus, flushSpans: flushSpans, log: log}
 	reg := prometheus.NewRegistry()
+	p := &process{bus: bus, metrics: reg, flushSpans: flushSpans, log: log}
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if options.Disk != nil {
 		registerDisk(reg, options.Disk)
@@ -154,13 +157,13 @@ func (p *process) waitReady(ctx context.Context, waiting func(cause string)) err
 	}
 }
 
-// stop waits for the functions to finish their accepted requests, then closes the NATS connection
-// and the HTTP server.
+// stop waits for the ingress and then the functions to finish their accepted requests. It then closes
+// the NATS connection and the HTTP server.
 func (p *process) stop() error {
 	defer p.flushSpans()
 	ctx, cancel := context.WithTimeout(context.Background(), StopWithin-time.Second)
 	defer cancel()
-	return errors.Join(p.bus.Stop(ctx, p.running...), p.bus.Close(ctx), p.http.Close())
+	return errors.Join(p.ingress.Shutdown(ctx), p.bus.Stop(ctx, p.running...), p.bus.Close(ctx), p.http.Close())
 }
 
 // Command is the command `muster serve`.
@@ -179,6 +182,9 @@ type Command struct {
 
 	BoardHosts   hostList `placeholder:"HOST,..." help:"Host names and IP addresses under which browsers may open the board, besides loopback names and the host of --board."`
 	BoardContext string   `placeholder:"NAME" help:"NATS context of a user with the role reader, with which the board connects. By default it uses this process's user."`
+
+	Ingress        cli.Address `placeholder:"ADDR" help:"Loopback address at which to serve custom functions over HTTP, without tokens (default: disabled)."`
+	IngressContext string      `placeholder:"NAME" help:"NATS context of the user that sends the ingress's requests, such as one with the role caller. By default it is this process's user."`
 }
 
 // Daemon marks the command as one that runs until it is signalled. See [cli.Daemon].
@@ -189,10 +195,23 @@ func (Command) Help() string {
 	return `Run it on any number of machines. The processes share the requests, and each can be stopped at any time. It can start before NATS does, and prints the line "ready nats=… http=…" once it can serve requests. SIGTERM stops it within 25 seconds without losing a request. A second signal stops it immediately.`
 }
 
+// user returns the connection flags for the user of a NATS context, or for "" those of the process.
+func (c Command) user(natsContext string) connection.Flags {
+	if natsContext == "" {
+		return c.Flags
+	}
+	return connection.Flags{NATS: c.NATS, TLSCA: c.TLSCA, Context: natsContext}
+}
+
 // Run serves until ctx ends, and then shuts down gracefully.
 func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	if c.Replicas < 1 || c.Replicas > 5 {
 		return cli.Exit(cli.Usage, errors.New("--replicas must be 1 to 5"))
+	}
+	if c.IngressContext != "" && c.Ingress == "" {
+		return cli.Exit(cli.Usage, errors.New("--ingress-context needs --ingress"))
+	} else if err := checkLocalIngress(c.Ingress, c.Functions); err != nil {
+		return err
 	}
 	config := processConfig{functions: c.Functions, http: c.HTTP}
 	if c.SecretFile != "" {
@@ -213,11 +232,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer dns.Close()
-	boardUser := c.Flags
-	if c.BoardContext != "" {
-		boardUser = connection.Flags{NATS: c.NATS, TLSCA: c.TLSCA, Context: c.BoardContext}
-	}
-	stopBoard, err := startBoard(c.Board, c.BoardHosts, boardUser.Dial, std.Out)
+	stopBoard, err := startBoard(c.Board, c.BoardHosts, c.user(c.BoardContext).Dial, std.Out)
 	if err != nil {
 		return err
 	}
@@ -231,6 +246,9 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 		return nil
 	case err != nil:
 		return err
+	}
+	if err := p.startIngress(ingress.Config{Address: string(c.Ingress), Key: config.key, Dial: c.user(c.IngressContext).DialToAsk}, std.Out); err != nil {
+		return errors.Join(err, p.stop())
 	}
 	log.Info("http", "address", p.http.Addr)
 	if systemd := newNotifier(log); p.waitReady(ctx, systemd.notReady) == nil {

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/functions/resolve/zone"
 	"muster/internal/server/builtin"
+	"muster/internal/server/ingress"
 	"muster/internal/server/node"
 	"muster/internal/server/pki"
 	"muster/runtime"
@@ -49,6 +51,8 @@ type serverRun struct {
 	Zone         zone.Origin `default:"muster." placeholder:"ZONE" help:"DNS zone that --dns serves (default ${default})."`
 	Board        cli.Address `placeholder:"ADDR" help:"Address for the board, a live web page of muster status. It has no login (default: disabled)."`
 	BoardHosts   hostList    `placeholder:"HOST,..." help:"Host names and IP addresses under which browsers may open the board, besides loopback names and the host of --board."`
+
+	ingressFlags
 }
 
 // dnsDefault is the default address of the DNS server of `muster server`.
@@ -70,6 +74,10 @@ SIGTERM stops it within 40 seconds.`
 func (c serverRun) Run(ctx context.Context, std cli.Streams) (err error) {
 	log := cli.Log(std.Err)
 	config, err := c.nodeConfig(log)
+	if err != nil {
+		return cli.Exit(cli.Usage, err)
+	}
+	certificate, err := c.certificate(log)
 	if err != nil {
 		return cli.Exit(cli.Usage, err)
 	}
@@ -112,7 +120,7 @@ func (c serverRun) Run(ctx context.Context, std cli.Streams) (err error) {
 	case config.Restore != nil:
 		fmt.Fprint(std.Out, restoreNotice(n))
 	}
-	return c.serve(ctx, n, dns, systemd, std.Out)
+	return c.serve(ctx, n, dns, certificate, systemd, std.Out)
 }
 
 func (c serverRun) nodeConfig(log *slog.Logger) (config node.Config, err error) {
@@ -156,8 +164,8 @@ func (c serverRun) listenDNS() (*zone.Server, error) {
 	return dns, err
 }
 
-// serve serves the functions until ctx ends.
-func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, systemd *notifier, out io.Writer) error {
+// serve serves the functions until ctx ends. certificate is the user's for the ingress, or nil.
+func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, certificate *tls.Config, systemd *notifier, out io.Writer) error {
 	stopBoard, err := startBoard(c.Board, c.BoardHosts, n.DialBoard, out)
 	if err != nil {
 		return err
@@ -169,6 +177,9 @@ func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, sy
 		return nil
 	} else if err != nil {
 		return err
+	}
+	if err := p.startIngress(ingress.Config{Address: string(c.Ingress), TLS: c.chooseTLS(certificate, n.TLS()), Key: n.Key(), Users: n}, out); err != nil {
+		return errors.Join(err, p.stop())
 	}
 	n.Log.Info("http", "address", p.http.Addr)
 	go n.WarnIfNotReady(ctx, p.checks)

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"muster/cmd/muster/cli"
+	"muster/internal/server/ingress"
 	"muster/internal/server/node"
 	"muster/runtime"
 	"muster/runtime/disk"
@@ -26,7 +27,8 @@ type Up struct {
 	Hives  int         `default:"2" placeholder:"N" help:"Number of demo hives, named h1, h2 and so on (default ${default})."`
 	Runs   bool        `name:"run" help:"Let the demo hives run the commands in agents' configs, instead of only a placeholder program. Anyone who can connect to NATS can then run any command as your user."`
 
-	BoardHosts hostList `placeholder:"HOST,..." help:"Host names and IP addresses under which browsers may open the board, besides loopback names and the host of --board."`
+	BoardHosts hostList    `placeholder:"HOST,..." help:"Host names and IP addresses under which browsers may open the board, besides loopback names and the host of --board."`
+	Ingress    cli.Address `placeholder:"ADDR" help:"Loopback address at which to serve custom functions over HTTP, without tokens (default: disabled)."`
 }
 
 // Daemon marks the command as a long-running service. See [cli.Daemon].
@@ -44,6 +46,9 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 	}
 	if c.Sleds < 0 || c.Sleds > 999 {
 		return cli.Exit(cli.Usage, errors.New("--sleds must be 0 to 999"))
+	}
+	if err := checkLocalIngress(c.Ingress, nil); err != nil {
+		return err
 	}
 	host, port := c.Listen.Split()
 	if port == 0 {
@@ -75,6 +80,9 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	if err := p.waitReady(ctx, func(string) {}); err != nil {
+		return errors.Join(err, p.stop())
+	}
+	if err := p.startIngress(ingress.Config{Address: string(c.Ingress), Dial: runtime.URL(url)}, std.Out); err != nil {
 		return errors.Join(err, p.stop())
 	}
 	stopBoard, err := startBoard(c.Board, c.BoardHosts, runtime.URL(url), std.Out)

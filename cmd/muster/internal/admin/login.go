@@ -89,6 +89,9 @@ func (c Login) readToken(ctx context.Context, std cli.Streams) (token users.Toke
 		}
 		text = string(data)
 	}
+	if strings.Contains(text, enrol.BearerPrefix) {
+		return token, r, errors.New("this token is for the HTTP ingress; send it in the header Authorization: Bearer TOKEN")
+	}
 	if token, err = users.ParseToken(text); err != nil {
 		return token, r, err
 	}

@@ -72,6 +72,7 @@ type userAdd struct {
 	Labels map[string]string `mapsep:"," placeholder:"KEY=VALUE,..." help:"Labels that a hive gets when it enrols."`
 	grantFlags
 	Expires time.Duration `default:"24h" placeholder:"DURATION" help:"How long the token can be used (default ${default}). The user that it enrols does not expire."`
+	Bearer  bool          `help:"Enrol a caller at once, and print its bearer token for the HTTP ingress. It is valid until the user is revoked."`
 }
 
 // Help is printed by muster user add --help.
@@ -86,11 +87,17 @@ func (c userAdd) Run(ctx context.Context, std cli.Streams) (err error) {
 	request.Access = custom.Grants(c.grantFlags)
 	if token.Role, err = request.Validate(); err != nil {
 		return cli.Exit(cli.Usage, err)
+	} else if c.Bearer && !strings.HasPrefix(token.Role, role.Caller+":") {
+		return cli.Exit(cli.Usage, errors.New("--bearer needs the role caller:FUNCTION or caller:FUNCTION:NAME"))
+	} else if c.Bearer && c.Expires != defaultExpiry {
+		return cli.Exit(cli.Usage, errors.New("a bearer token does not expire; omit --expires, and end it with muster user revoke"))
 	}
 	return asAdmin(ctx, c.Flags, "add "+token.Role, func(ctx context.Context, nc *nats.Conn) error {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
-		if token.Cluster, err = users.Call[users.Cluster](ctx, nc, users.OpAdd, request); err == nil {
+		if token.Cluster, err = users.Call[users.Cluster](ctx, nc, users.OpAdd, request); err == nil && c.Bearer {
+			return printBearer(ctx, std.Out, token)
+		} else if err == nil {
 			fmt.Fprintln(std.Out, token.Text())
 			if r, err := role.Parse(token.Role); err == nil && r.Notice() != "" {
 				fmt.Fprintln(std.Err, "muster:", r.Notice())
@@ -98,6 +105,19 @@ func (c userAdd) Run(ctx context.Context, std cli.Streams) (err error) {
 		}
 		return err
 	})
+}
+
+// defaultExpiry is the default of --expires.
+const defaultExpiry = 24 * time.Hour
+
+// printBearer enrols the token's user, and prints its key as a bearer token.
+func printBearer(ctx context.Context, out io.Writer, token users.Token) error {
+	bearer, err := enrol.Bearer(ctx, token)
+	if err != nil {
+		return fmt.Errorf("enrol at %s: %w; run muster user revoke %s, and add it again", token.URL(), err, token.Role)
+	}
+	fmt.Fprintln(out, bearer)
+	return nil
 }
 
 type grantFlags struct {
