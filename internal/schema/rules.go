@@ -20,6 +20,7 @@ import (
 // Rules checks what a type's schema requires and decoding into that type does not. That is the
 // keywords from tags and JSONSchema methods, and two values that a decoder would change: a number
 // with more digits than its float holds, and null as an element that would become 0, "" or false.
+// Nil Rules accept everything.
 type Rules struct {
 	root        check
 	hasKeywords bool
@@ -52,7 +53,7 @@ func (v *Violation) within(step string) *Violation {
 // Check returns the first violation in JSON text, or nil. It leaves malformed text to the decoder. A
 // field that is null counts as omitted. For a type without keywords, Check usually just scans the text.
 func (r *Rules) Check(text []byte) *Violation {
-	if !r.hasKeywords && !bytes.Contains(text, []byte("null")) && (r.floatBits == 0 || !exact.MayRound(text, r.floatBits)) {
+	if r == nil || !r.hasKeywords && !bytes.Contains(text, []byte("null")) && (r.floatBits == 0 || !exact.MayRound(text, r.floatBits)) {
 		return nil
 	}
 	if len(bytes.TrimSpace(text)) == 0 {
@@ -71,20 +72,18 @@ func (r *Rules) Check(text []byte) *Violation {
 	return v
 }
 
-// CheckEncoded is like Check for text that was encoded from the type. It is free for a type without
-// keywords.
-func (r *Rules) CheckEncoded(text []byte) *Violation {
-	if !r.hasKeywords {
-		return nil
-	}
-	return r.Check(text)
-}
-
 // Compile returns the rules of t. It fails if t's schema has a keyword that cannot be enforced.
-func Compile(t reflect.Type) (*Rules, error) {
-	c := compiler{roots: map[reflect.Type]*check{}, types: map[*jsonschema.Schema]reflect.Type{}}
-	c.root = c.compileType(t)
-	return &c.Rules, errors.Join(c.errs...)
+func Compile(t reflect.Type) (*Rules, error) { return new(compiler).rules(t) }
+
+// CompileEncoded is like [Compile] for text that is encoded from a value of type t. A field may have
+// its zero value there, which a program cannot tell from an omitted one. The rules are nil if t has no
+// keywords.
+func CompileEncoded(t reflect.Type) (*Rules, error) {
+	rules, err := (&compiler{allowsZero: true}).rules(t)
+	if !rules.hasKeywords {
+		rules = nil
+	}
+	return rules, err
 }
 
 // FromPublished returns the rules of a schema that another process has published, which may be
@@ -98,11 +97,17 @@ func FromPublished(s *jsonschema.Schema) *Rules {
 
 type compiler struct {
 	Rules
-	isPublished bool
+	isPublished, allowsZero bool
 
 	roots map[reflect.Type]*check
 	types map[*jsonschema.Schema]reflect.Type // the Go type, unless a tag or method made the schema
 	errs  []error
+}
+
+func (c *compiler) rules(t reflect.Type) (*Rules, error) {
+	c.roots, c.types = map[reflect.Type]*check{}, map[*jsonschema.Schema]reflect.Type{}
+	c.root = c.compileType(t)
+	return &c.Rules, errors.Join(c.errs...)
 }
 
 func (c *compiler) compileType(t reflect.Type) check {
@@ -217,7 +222,7 @@ func (c *compiler) members(s *jsonschema.Schema) check {
 		object, _ := value.(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(object)) {
 			member, isField := properties[name]
-			if isField && object[name] == nil {
+			if isField && (object[name] == nil || c.allowsZero && isZero(object[name])) {
 				continue
 			}
 			for pattern, element := range patterns {
@@ -234,6 +239,16 @@ func (c *compiler) members(s *jsonschema.Schema) check {
 		}
 		return nil
 	}
+}
+
+func isZero(value any) bool {
+	switch v := value.(type) {
+	case []any:
+		return len(v) == 0
+	case map[string]any:
+		return len(v) == 0
+	}
+	return value == "" || value == false || value == exact.Number("0")
 }
 
 func (c *compiler) regexp(pattern string) *regexp.Regexp {

@@ -19,6 +19,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/internal/ctxtime"
+	"muster/internal/network"
 )
 
 const (
@@ -40,7 +41,9 @@ type exporter struct {
 }
 
 func newExporter(s *settings, resource map[string]string, log *slog.Logger) *exporter {
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.tls, ForceAttemptHTTP2: true, IdleConnTimeout: 90 * time.Second}
+	transport := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DialContext: network.Dial, TLSClientConfig: s.tls, ForceAttemptHTTP2: true, IdleConnTimeout: 90 * time.Second,
+	}
 	return &exporter{settings: s, resource: resourceOf(resource), log: log, client: &http.Client{Transport: transport, CheckRedirect: checkRedirect}}
 }
 

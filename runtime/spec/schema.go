@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding"
 	"reflect"
-	"slices"
 	"sync"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/invopop/jsonschema"
 
+	"muster/internal/schema"
 	"muster/runtime/payload"
 	"muster/wire"
 )
@@ -46,8 +46,9 @@ func SchemasOf(fn Function) *Schemas {
 		return fn.Schemas
 	}
 	s := &Schemas{Function: fn.Name, Version: fn.Version, Ops: map[string]OpSchemas{}}
+	schemaOf := schemaOf
 	if fn.Custom {
-		s.Description = fn.Description
+		s.Description, schemaOf = fn.Description, customSchemaOf
 	}
 	for _, op := range fn.Ops {
 		s.Ops[op.Name] = OpSchemas{
@@ -73,7 +74,7 @@ func schemaOf(t reflect.Type, id string, isLenient bool) *jsonschema.Schema {
 	}
 	expanded := map[reflect.Type]bool{}
 	mapper := func(t reflect.Type) *jsonschema.Schema {
-		if expanded[t] && containsType(t, t, map[reflect.Type]bool{}) { // expand a recursive type only once
+		if expanded[t] && schema.IsRecursive(t) { // expand a recursive type only once
 			return &jsonschema.Schema{}
 		}
 		expanded[t] = true
@@ -88,21 +89,14 @@ func schemaOf(t reflect.Type, id string, isLenient bool) *jsonschema.Schema {
 	return s
 }
 
-// containsType reports whether a value of type t can hold a value of type target.
-func containsType(t, target reflect.Type, visited map[reflect.Type]bool) bool {
-	var parts []reflect.Type
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		parts = append(parts, t.Elem())
-	case reflect.Struct:
-		for f := range t.Fields() {
-			if f.IsExported() || f.Anonymous {
-				parts = append(parts, f.Type)
-			}
-		}
+// customSchemaOf is like schemaOf for a custom function, which enforces its schemas.
+func customSchemaOf(t reflect.Type, id string, isLenient bool) *jsonschema.Schema {
+	s := schema.Of(t, isLenient)
+	s.ID = jsonschema.ID(id)
+	if !isLenient {
+		payload.AdjustSchema(s, t)
 	}
-	visited[t] = true
-	return slices.ContainsFunc(parts, func(p reflect.Type) bool { return p == target || !visited[p] && containsType(p, target, visited) })
+	return s
 }
 
 // customMarshalerSchema returns the schema of a type that has its own marshal method, whose Go
