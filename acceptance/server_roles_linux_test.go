@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/custom"
 	"muster/internal/reserve"
 	"muster/internal/server/role"
 	"muster/runtime/natstest"
@@ -67,6 +68,8 @@ func TestServerRoles_CannotStopChangesOrBackups(t *testing.T) {
 	roles := map[string]reach{
 		"function:mine": {publishes: []string{"muster.dead.mine.add.k", "muster.trigger.mine.add.k", "$KV.muster_fn_mine.k"}},
 		"trigger":       {publishes: []string{"muster.trigger.mine.add.k"}},
+		"caller:mine":   {publishes: []string{"muster.trigger.mine.add.k"}},
+		"publisher:git": {publishes: []string{"git.push.k"}},
 		"dead":          {publishes: []string{"muster.trigger.mine.add.k"}},
 		"sled:p:s":      {publishes: []string{"$KV.muster_sleds.p.s"}},
 		"hive:h2":       {[]string{"$KV.muster_reported.h2"}, map[string]string{wanted: "$KV.muster_wanted.h2", reported: "$KV.muster_reported.h2"}},
@@ -76,11 +79,21 @@ func TestServerRoles_CannotStopChangesOrBackups(t *testing.T) {
 		"operator":      {}, // writes only through ops, and may fill the store with the records themselves
 	}
 	mustRequest(t, admin, "muster.registry.report.mine", `{"replica":"starting","new":true,"stopped":true}`).mustSucceed(t)
+	function := c.loginWithSubjects("function:mine", "git.push.*") // before its publisher
+	mustRequest(t, admin, custom.SubscribeSubject("mine", "git.push.*"), "{}").mustSucceed(t)
 	kinds := []string{role.Admin}
 	for name, r := range roles {
 		kind, _, _ := strings.Cut(name, ":")
 		kinds = append(kinds, kind)
-		nc := c.connect(c.login(name))
+		var nc *nats.Conn
+		switch kind {
+		case role.Function:
+			nc = c.connect(function)
+		case role.Publisher:
+			nc = c.connect(c.loginWithSubjects(name, "git.push.*"))
+		default:
+			nc = c.connect(c.login(name))
+		}
 		for _, subject := range r.publishes {
 			fill(t, nc, subject)
 		}

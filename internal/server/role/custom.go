@@ -87,7 +87,7 @@ func CustomImports() []Import {
 func privateOps() []string {
 	return slices.Concat(
 		[]string{custom.ReportSubject("*"), custom.EventsSubject("*", "*"), wire.Subject(wire.Registry, custom.OpSubscribe, "*", "*")},
-		custom.PrivateSubjects("*"), []string{wire.Subject(wire.Registry, "send", "*", "*", "*")},
+		custom.PrivateSubjects("*"), []string{custom.SendSubject("*", "*", "*")},
 	)
 }
 

@@ -1,0 +1,95 @@
+package acceptance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/runtime/natstest"
+)
+
+// loginWithSubjects is like login for a role that is granted subjects.
+func (c *serverCluster) loginWithSubjects(role, subjects string) string {
+	c.t.Helper()
+	file := c.path(strings.ReplaceAll(role, ":", "-") + ".json")
+	c.must("login", c.asAdmin("user", "add", role, "--subjects", subjects), "--out", file)
+	return file
+}
+
+// pushAll publishes the pushes with the numbers from to to-1, and repeats each until it is acknowledged.
+func (c *serverCluster) pushAll(publisher *nats.Conn, from, to int) {
+	for i := from; i < to; i++ {
+		retry(c.t, "publish", func(ctx context.Context) (*jetstream.PubAck, error) {
+			return c.jetStream(publisher).Publish(ctx, "git.push.repo", []byte("{}"), jetstream.WithMsgID(fmt.Sprint(i)))
+		})
+	}
+}
+
+// awaitPushes waits until every message has been applied, and checks their number.
+func (c *serverCluster) awaitPushes(admin *nats.Conn, want int) {
+	c.t.Helper()
+	natstest.Eventually(c.t, clusterLimit, "no message waits", func() bool {
+		return c.streamInfo(admin, "MUSTER_IN_pushes").State.Msgs+c.streamInfo(admin, "MUSTER_TRIGGERS").State.Msgs == 0
+	})
+	if got := c.asAdmin("pushes", "view", "repo", "-o", "json"); !strings.Contains(got, fmt.Sprintf(`"pushes":%d}`, want)) {
+		c.t.Fatalf("want %d pushes: %s", want, got)
+	}
+}
+
+func TestSources_GrantsRolesAndBackups(t *testing.T) {
+	t.Parallel()
+	binary, c := buildProgram(t, "../internal/testing/pushes"), newServerCluster(t, 1, nodePorts(t))
+	c.start(0).waitReady()
+	admin := []string{"--context", c.admin(0)}
+	c.refused(2, "Muster's own", append([]string{"user", "add", "function:pushes", "--subjects", "muster.>"}, admin...)...)
+	c.refused(2, "a publisher needs --subjects", append([]string{"user", "add", "publisher:git"}, admin...)...)
+	user, publisherFile := c.login("function:pushes"), c.loginWithSubjects("publisher:git", "git.push.*")
+	publisher, replica := c.connect(publisherFile), newProgram(t)
+	replica.cmd.Path, replica.cmd.Args = binary, []string{binary, "--context", user}
+	replica.start()
+	natstest.Eventually(t, clusterLimit, "the replica names the command", func() bool {
+		return strings.Contains(c.asAdmin("registry", "list", "-o", "json"), "muster user grant function:pushes --subjects 'git.push.*'")
+	})
+	c.asAdmin("user", "grant", "function:pushes", "--subjects", "git.push.*")
+	c.pushAll(publisher, 0, 2)
+	c.awaitPushes(c.connect(c.admin(0)), 2)
+	if p := c.run(append([]string{"user", "add", "function:other", "--subjects", "git.>"}, admin...)...); p.exitCode == 0 || !strings.Contains(p.err.String(), "granted to function:pushes") {
+		t.Errorf("overlapping grant: exit %d: %s", p.exitCode, p.err)
+	}
+
+	caller := c.login("caller:pushes:web")
+	c.must("pushes", "push", "repo", "--context", caller)
+	for _, args := range [][]string{{"pushes", "view", "repo"}, {"pushes", "list"}, {"declare", "list"}} {
+		for _, file := range []string{caller, publisherFile} {
+			if p := c.run(append(args, "--context", file)...); p.exitCode == 0 {
+				t.Errorf("%v succeeds", p)
+			}
+		}
+	}
+
+	replica.signal(syscall.SIGTERM)
+	replica.waitExit(startLimit)
+	c.pushAll(publisher, 2, 4)
+	c.asAdmin("backup", c.path("backup"))
+	c.restoreBackup()
+	publisher = c.connect(publisherFile)
+	c.pushAll(publisher, 3, 5)
+	startFunction(t, binary, "--context", user)
+	c.awaitPushes(c.connect(c.admin(0)), 6)
+
+	for _, withdraw := range [][]string{{"user", "grant", "function:pushes"}, {"user", "revoke", "function:pushes"}} {
+		c.asAdmin("user", "grant", "function:pushes", "--subjects", "git.push.*")
+		c.pushAll(publisher, 0, 1)
+		c.asAdmin(withdraw...)
+		if _, err := publisher.Request("git.push.repo", []byte("{}"), 5*time.Second); !errors.Is(err, nats.ErrNoResponders) {
+			t.Errorf("after %v, a message gets %v", withdraw, err)
+		}
+	}
+}
