@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"muster/cmd/muster/cli"
@@ -120,27 +122,27 @@ func TestSubscribe_BadMessageBlocksNoOther(t *testing.T) {
 	})
 }
 
-// The replica dies after its triggers have been applied, but before it has purged their messages.
+// The replica dies after it has published a trigger, but before it has purged its message.
 func TestSubscribe_SuccessorRepeatsNothing(t *testing.T) {
 	for name, isLate := range map[string]bool{"soon": false, "after the idempotency records": true} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				first := start(w, subscriber("count", "in.*"))
-				var purging atomic.Bool
+				var published atomic.Bool
 				first.proxy.OnClientBytes(func(b []byte) {
-					if bytes.Contains(b, []byte(wire.APIPurge(custom.SourceStream("count")))) && !purging.Swap(true) {
+					if bytes.Contains(b, []byte("HPUB muster.trigger.count.add.k")) && !published.Swap(true) {
 						first.proxy.Cut()
 					}
 				})
 				deliver(t, w.nc, "in.k", by(1))
-				w.eventually("the replica purges", purging.Load)
+				w.eventually("the replica publishes", published.Load)
 				first.kill()
 				time.Sleep(time.Second)
 				deliver(t, w.nc, "in.k", by(10))
 				if n := len(w.messages(custom.SourceStream("count"), ">")); n != 2 {
 					t.Fatalf("%d messages wait", n)
 				}
-				// Moving the claim back stands in for an outage of two days, and a new triggers stream for its duplicate window.
+				// The triggers stream must not recognize the repeat.
 				triggers, err := w.js.Stream(t.Context(), wire.StreamTriggers)
 				must(t, err)
 				config := triggers.CachedInfo().Config
@@ -148,7 +150,7 @@ func TestSubscribe_SuccessorRepeatsNothing(t *testing.T) {
 				_, err = w.js.UpdateStream(t.Context(), config)
 				must(t, err)
 				time.Sleep(11 * time.Second)
-				if isLate {
+				if isLate { // moving the claim back stands in for an outage of two days
 					claim := w.messages("KV_muster_fn_count", "$KV.muster_fn_count._source.*")[0]
 					through, _, _ := strings.Cut(string(claim.Data), `"at"`)
 					deliver(t, w.nc, claim.Subject, through+`"at":"`+time.Now().Add(-48*time.Hour).Format(time.RFC3339)+`"}`)
@@ -218,7 +220,14 @@ func TestSubscribe_OnlyOneFunctionTakesASubject(t *testing.T) {
 func (u users) grant(role string, subjects ...string) {
 	u.t.Helper()
 	must(u.t, perms.Command{Role: []string{role}, Subjects: subjects, Format: "auto", Out: u.dir}.Run(cli.Streams{Out: io.Discard}))
-	must(u.t, u.server.Server().Reload())
+	o, err := server.ProcessConfigFile(filepath.Join(u.dir, "server.conf"))
+	must(u.t, err)
+	running, err := u.server.Server().Varz(nil)
+	must(u.t, err)
+	// These are the settings that package natstest overrides.
+	o.Host, o.HTTPHost, o.Port, o.StoreDir = running.Host, running.Host, running.Port, u.server.Store()
+	o.LeafNode.Host, o.Websocket.Host, o.MQTT.Host, o.DontListen, o.NoLog, o.NoSigs = o.Host, o.Host, o.Host, true, true, true
+	must(u.t, u.server.Server().ReloadOptions(o))
 }
 
 func TestSubscribe_FollowsTheGrants(t *testing.T) {

@@ -153,6 +153,42 @@ func TestDirectory_SetAccess(t *testing.T) {
 	}
 }
 
+func TestDirectory_OnlyOneFunctionHasASubject(t *testing.T) {
+	f := &fixture{now: start}
+	add := func(token int, role string, subjects ...string) Reason {
+		r := AddRequest{Role: role, Hash: tokenNumber(token).Hash(), Uses: 1, LifetimeSeconds: 60, Access: custom.Grants{Sources: subjects}}
+		return f.commit(f.Add(r, "admin:root", f.now))
+	}
+	set := func(role, id string, subjects ...string) Reason {
+		return f.commit(f.SetAccess(AccessRequest{role, custom.Grants{Sources: subjects}, id}))
+	}
+	for i, step := range []struct{ got, want Reason }{
+		{add(1, "operator", "git.>"), Invalid},
+		{add(1, "hive", "git.>"), Invalid},
+		{add(1, "publisher:git"), Invalid},
+		{add(1, "function:a", "_INBOX.>"), Invalid},
+		{add(1, "function:a", "git.push.*"), ""},
+		{add(2, "function:b", "git.>"), ""},
+		{add(3, "publisher:git", "git.>"), ""},
+		{f.enrol(1, "K1", ""), ""},
+		{f.enrol(2, "K2", ""), Exists},
+		{f.enrol(3, "K3", ""), ""},
+		{add(4, "function:c", "git.*.repo"), Exists},
+		{set("function:a", "first", "git.push.>"), ""},
+		{set("function:a", "second", "ci.*"), ""},
+		{f.enrol(2, "K2", ""), ""},
+		{set("function:a", "third", "git.push.*"), Exists},
+		{set("publisher:git", "fourth"), Invalid},
+		{set("publisher:git", "fifth", "ci.*"), ""},
+		{f.revoke("function:b", "sixth"), ""},
+		{set("function:a", "seventh", "git.push.*"), ""},
+	} {
+		if step.got != step.want {
+			t.Errorf("step %d: got %q, want %q", i, step.got, step.want)
+		}
+	}
+}
+
 // In any order of requests, an identity has at most one active user, a revoked key stays revoked,
 // and a token enrols no more users than it has uses.
 func TestDirectory_Invariants(t *testing.T) {
