@@ -3,10 +3,14 @@
 package acceptance
 
 import (
+	"fmt"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"muster/internal/parallel"
 )
 
 func TestSources_MessagesCountOnceWhileReplicasAndANodeDie(t *testing.T) {
@@ -26,4 +30,23 @@ func TestSources_MessagesCountOnceWhileReplicasAndANodeDie(t *testing.T) {
 	c.pushAll(c.connect(c.admin(1), c.onlyNode(1)), 450, 500) // a restarted node maps the subject again
 	startFunction(t, binary, "--context", user)
 	c.awaitPushes(c.connect(c.admin(0)), 500)
+}
+
+// The rate counts from the first publish until every message has been applied.
+func BenchmarkSources_Messages(b *testing.B) {
+	binary, c := buildProgram(b, "../internal/testing/pushes"), startServerCluster(b, 1)
+	startFunction(b, binary, "--context", c.loginWithSubjects("function:pushes", "git.push.*"))
+	publisher, admin := c.jetStream(c.connect(c.loginWithSubjects("publisher:git", "git.push.*"))), c.connect(c.admin(0))
+	b.ResetTimer()
+	err := parallel.ForEach(b.N, 64, func(i int) error {
+		_, err := publisher.Publish(b.Context(), fmt.Sprint("git.push.k", i%1000), []byte("{}"))
+		return err
+	})
+	if err != nil {
+		b.Fatal(err)
+	}
+	for c.streamInfo(admin, "MUSTER_IN_pushes").State.Msgs+c.streamInfo(admin, "MUSTER_TRIGGERS").State.Msgs > 0 {
+		time.Sleep(10 * time.Millisecond)
+	}
+	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "messages/s")
 }

@@ -85,9 +85,8 @@ func CustomImports() []Import {
 
 // privateOps returns the subjects of the registry's ops that only custom functions may request.
 func privateOps() []string {
-	return slices.Concat(
-		[]string{custom.ReportSubject("*"), custom.EventsSubject("*", "*"), wire.Subject(wire.Registry, custom.OpSubscribe, "*", "*")},
-		custom.PrivateSubjects("*"), []string{custom.SendSubject("*", "*", "*")},
+	return append(custom.PrivateSubjects("*"),
+		custom.ReportSubject("*"), custom.EventsSubject("*", "*"), custom.SendSubject("*", "*", "*"), wire.Subject(wire.Registry, custom.OpSubscribe, "*", "*"),
 	)
 }
 
