@@ -15,7 +15,7 @@ import (
 
 func TestSources_MessagesCountOnceWhileReplicasAndANodeDie(t *testing.T) {
 	t.Parallel()
-	binary, c := buildProgram(t, "../internal/testing/pushes"), startServerCluster(t, 3)
+	binary, c := buildProgram(t, "testdata/pushes"), startServerCluster(t, 3)
 	user := c.loginWithSubjects("function:pushes", "git.push.*")
 	publisher := c.connect(c.loginWithSubjects("publisher:git", "git.>"), nats.MaxReconnects(-1))
 	replicas := []*program{startFunction(t, binary, "--context", user), startFunction(t, binary, "--context", user)}
@@ -34,7 +34,7 @@ func TestSources_MessagesCountOnceWhileReplicasAndANodeDie(t *testing.T) {
 
 // The rate counts from the first publish until every message has been applied.
 func BenchmarkSources_Messages(b *testing.B) {
-	binary, c := buildProgram(b, "../internal/testing/pushes"), startServerCluster(b, 1)
+	binary, c := buildProgram(b, "testdata/pushes"), startServerCluster(b, 1)
 	startFunction(b, binary, "--context", c.loginWithSubjects("function:pushes", "git.push.*"))
 	publisher, admin := c.jetStream(c.connect(c.loginWithSubjects("publisher:git", "git.push.*"))), c.connect(c.admin(0))
 	b.ResetTimer()

@@ -45,7 +45,7 @@ func (c *serverCluster) awaitPushes(admin *nats.Conn, want int) {
 
 func TestSources_GrantsRolesAndBackups(t *testing.T) {
 	t.Parallel()
-	binary, c := buildProgram(t, "../internal/testing/pushes"), newServerCluster(t, 1, nodePorts(t))
+	binary, c := buildProgram(t, "testdata/pushes"), newServerCluster(t, 1, nodePorts(t))
 	c.start(0).waitReady()
 	admin := []string{"--context", c.admin(0)}
 	c.refused(2, "Muster's own", append([]string{"user", "add", "function:pushes", "--subjects", "muster.>"}, admin...)...)
