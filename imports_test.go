@@ -47,7 +47,7 @@ var importRules = []importRule{
 	{in: "internal/testing/banktest", only: "wire internal/... fn client", why: "it is a custom function"},
 	{in: "runtime/...", tests: true, only: base, why: "runtime serves every function, so it depends on none"},
 	{in: "runtime/internal/reader", only: "wire runtime/link runtime/server", why: "client links the reader"},
-	{in: "client", only: "wire internal/dial internal/resend runtime/ask runtime/lease runtime/link runtime/watch", why: "users do not link nats-server, metrics or the functions"},
+	{in: "client", only: "wire internal/custom internal/dial internal/resend runtime/ask runtime/lease runtime/link runtime/watch", why: "users do not link nats-server, metrics or the functions"},
 	{in: "fn/...", only: base + "fn/...", why: "users do not link the built-in functions"},
 	{in: "(functions/*)/... !functions/resolve/...", tests: true, only: base + "SELF/... functions/internal/...", why: "functions meet only on the bus, so each can be run and tested alone"},
 	{in: "functions/resolve/...", tests: true, only: base + "functions/resolve/... client", why: "functions meet only on the bus; resolve.Watch forwards to client.Watch"},

@@ -103,7 +103,8 @@ func (f *Function[R]) Schedule(when, op, key string) { f.def.AddSchedule(when, o
 func (f *Function[R]) Subscribe(subject, op string) { f.def.AddSubscription(subject, op) }
 
 // Webhook lets an op take HTTP requests without a token, if they are signed with the named Muster secret
-// as GitHub or Standard Webhooks do it. Add the op first. From then on, it ignores unknown fields.
+// as GitHub or Standard Webhooks do it. The secret's name must begin with "webhook".
+// Add the op first. From then on, it ignores unknown fields.
 func (f *Function[R]) Webhook(op, secret string) { f.def.AddWebhook(op, secret) }
 
 // Expire deletes each record that has not changed for the given time, as [Call.Delete] does.

@@ -181,14 +181,19 @@ func (r *replica) get(path string) (status int, body string) {
 	return response.StatusCode, string(text)
 }
 
-// request sends a request to "muster."+subject. header holds names and values.
-func request(t *testing.T, nc *nats.Conn, subject, body string, header ...string) string {
-	t.Helper()
-	m := &nats.Msg{Subject: "muster." + subject, Data: []byte(body), Header: nats.Header{}}
+// message returns a message. header holds names and values.
+func message(subject, body string, header ...string) *nats.Msg {
+	m := &nats.Msg{Subject: subject, Data: []byte(body), Header: nats.Header{}}
 	for i := 0; i < len(header); i += 2 {
 		m.Header.Set(header[i], header[i+1])
 	}
-	reply, err := nc.RequestMsg(m, waitTimeout)
+	return m
+}
+
+// request sends a request to "muster."+subject.
+func request(t *testing.T, nc *nats.Conn, subject, body string, header ...string) string {
+	t.Helper()
+	reply, err := nc.RequestMsg(message("muster."+subject, body, header...), waitTimeout)
 	if err != nil {
 		t.Fatalf("%s: %v", subject, err)
 	}

@@ -112,11 +112,11 @@ func TestFailedRequestsStoreNothing(t *testing.T) {
 		{`"status":503,"retryable":true`, func(*fn.Call, *counter) error { return errLater }},
 		{`"field by is odd"`, func(*fn.Call, *counter) error { return fn.Invalid("by", "is odd") }},
 		{`"TooLarge","message":"the record of k would be`, func(_ *fn.Call, r *counter) error { r.Text = strings.Repeat("x", 300<<10); return nil }},
-		{`the record cannot be encoded`, func(_ *fn.Call, r *counter) error { r.Text = "\xff"; return nil }},
+		{`the record of k cannot be encoded`, func(_ *fn.Call, r *counter) error { r.Text = "\xff"; return nil }},
 		{`no such op`, func(c *fn.Call, _ *counter) error { c.Send("count.ad", add{}, "k"); return nil }},
 		{`declare another function's op with Sends`, func(c *fn.Call, _ *counter) error { c.Send("declare.set", nil, "h", "a"); return nil }},
 		{`unknown field value`, func(c *fn.Call, _ *counter) error { c.Send("count.add", counter{}, "k"); return nil }},
-		{`"InvalidRequest","message":"the key of a send`, func(c *fn.Call, _ *counter) error { c.Send("count.add", add{}, "a.>"); return nil }},
+		{`"InvalidRequest","message":"the key of a send`, func(c *fn.Call, _ *counter) error { c.Send("count.add", add{}, "a\n"); return nil }},
 		{`field by is required`, func(c *fn.Call, _ *counter) error { c.SetTimer("t", 0, "add", nil); return nil }},
 		{`no effect`, func(c *fn.Call, _ *counter) error { c.Effect("mail", nil); return nil }},
 		{`more than 200 actions`, func(c *fn.Call, _ *counter) error {
@@ -231,7 +231,7 @@ func TestTriggersWaitForAStoppedFunctionUntilItIsRemoved(t *testing.T) {
 		start(w, newCounter("count", nil)).stop()
 		trigger(t, w.nc, "count.add.k", "1", by(2))
 		trigger(t, w.nc, "cuont.add.k", "1", by(2))
-		m := w.awaitDeadLetter("cuont.add.k", wire.InvalidRequest, "a custom function in muster registry list")
+		m := w.awaitDeadLetter("cuont.add.k", wire.InvalidRequest, "a custom function in muster function list")
 		if s := w.status("count"); s.Replicas != 0 || len(s.Problems) != 1 {
 			t.Errorf("status of a stopped function: %+v", s)
 		}

@@ -62,6 +62,7 @@ func TestManyActionsOnOneKey(t *testing.T) {
 			c.Send("count.add", add{1}, "other")
 			return nil
 		}))
+		w.expect(`"value":1}`, "count.add.k", by(1))
 		var running sync.WaitGroup
 		for i := range 15 {
 			running.Go(func() { w.expect("{}", "count.do.k", by(i), wire.HeaderRequestID, key(i)) })
@@ -69,7 +70,7 @@ func TestManyActionsOnOneKey(t *testing.T) {
 		running.Wait()
 		time.Sleep(5 * time.Second)
 		w.expect(`"value":15}`, "count.view.other", "")
-		w.expect(`"value":1}`, "count.view.k", "")
+		w.expect(`"value":2}`, "count.view.k", "")
 		if n := len(w.messages("KV_muster_fn_count", "$KV.muster_fn_count._timer.>")); n != 1501 { // one is a marker
 			t.Errorf("%d timers are stored", n)
 		}

@@ -31,11 +31,18 @@ func newScheduler(do func(c *fn.Call, r *counter, in add) error) *fn.Function[co
 	return f
 }
 
+// createCounter stores a record with the value 0.
+func (w *world) createCounter(key string) {
+	w.expect(`{"value":1}`, "count.add."+key, by(1))
+	w.expect(`{"value":0}`, "count.add."+key, by(-1))
+}
+
 func TestTimersFireOnceAndOnTime(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newScheduler(nil))
 		start(w, newScheduler(nil))
 		time.Sleep(3 * time.Second) // for the election
+		w.createCounter("k")
 		for _, body := range []string{
 			`{"name":"plain","millis":10000,"op":"add","by":1}`,
 			`{"name":"cancelled","millis":10000,"op":"add","by":10}`, `{"name":"cancelled"}`,
@@ -66,6 +73,7 @@ func TestCancellationRacesWithADueTimer(t *testing.T) {
 		var running sync.WaitGroup
 		for i := range seen {
 			running.Go(func() {
+				w.createCounter(key(i))
 				request(t, w.nc, "count.set."+key(i), `{"name":"t","millis":700,"op":"add","by":1}`)
 				time.Sleep(time.Duration(699+i%3) * time.Millisecond)
 				seen[i] = request(t, w.nc, "count.set."+key(i), `{"name":"t"}`)

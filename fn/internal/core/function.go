@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"muster/internal/custom"
-	"muster/wire"
 )
 
 // Function is the definition of a custom function.
@@ -92,7 +91,7 @@ func (f *Function) changeOp(what, name string) *Op {
 
 // AddWebhook lets an op take deliveries that are signed with a secret.
 func (f *Function) AddWebhook(name, secret string) {
-	f.check("webhook for "+name, wire.CheckName("secret", secret))
+	f.check("webhook for "+name, custom.CheckWebhookSecret(secret))
 	if op := f.outsideOp("webhook", name); op != nil {
 		op.spec.WebhookSecret = secret
 	}
@@ -141,5 +140,8 @@ func (f *Function) AddSends(ops []string) {
 func (f *Function) Grants() custom.Grants {
 	g := custom.Grants{Sends: slices.Compact(slices.Sorted(slices.Values(f.sends)))}
 	g.Events = slices.DeleteFunc(slices.Sorted(maps.Keys(f.Reactions)), func(kind string) bool { return kind == f.Name })
+	for _, s := range f.Subscriptions {
+		g.Sources = append(g.Sources, s.Subject)
+	}
 	return g
 }
