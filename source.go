@@ -19,6 +19,7 @@ import (
 //go:embed fn/fntest/*[^t].go fn/fntest/fntest.go
 //go:embed fn/internal/core/*[^t].go fn/internal/core/*[^s]t.go
 //go:embed fn/internal/host/*[^t].go fn/internal/host/*[^s]t.go fn/internal/host/host.go
+//go:embed fn/internal/source/*[^t].go
 //go:embed internal/cron/*[^t].go
 //go:embed internal/ctxtime/*[^t].go
 //go:embed internal/custom/*[^t].go

@@ -58,7 +58,7 @@ func TestSendsRetryWithoutACount(t *testing.T) {
 		must(t, err)
 		setLimit := func(bytes int64) {
 			config := bucket.CachedInfo().Config
-			config.MaxBytes = bytes
+			config.MaxBytes, config.Metadata = bytes, nil // without a quota, the registry does not grow it
 			_, err := w.js.UpdateStream(t.Context(), config)
 			must(t, err)
 		}

@@ -79,21 +79,28 @@ func (h *host) change(ctx context.Context, op *core.Op, in core.Input, r core.Re
 			return v, err
 		} else if limit := h.bus.MaxValue() - idempotencyOverhead; len(out.Reply) > limit {
 			return v, store.TooLarge("the reply", len(out.Reply), limit)
+		} else if err := h.space.claim(demandOf(*record, out, r.Origin.MemoKey != "")); err != nil {
+			return v, err
 		}
 		reply = out.Reply
 		v, err = h.apply(record, in.Key, now, out)
 		hasActions.Store(len(v.With) > 0)
 		return v, err
 	}
-	h.records.DecideThen(ctx, wire.EscapeKey(r.Key), r.Origin, decide, func(result store.Result[*core.Record], err error) {
-		if hasActions.Load() {
-			h.wrote(result.Revision)
-		}
+	finish := func(note []byte, err error) {
 		err = h.explain(r.Key, err, r.Origin.Trigger)
 		if r.Origin.Trigger {
 			h.problems.delivered(r.Origin.RequestID, "a send or trigger for "+op.Name, r.Header, 0, err)
 		}
-		respond(encodedReply(result.Note), err)
+		respond(encodedReply(note), err)
+	}
+	h.records.DecideThen(ctx, wire.EscapeKey(r.Key), r.Origin, decide, func(result store.Result[*core.Record], err error) {
+		if hasActions.Load() {
+			h.wrote(result.Revision)
+		}
+		if err == nil || !h.space.retry(ctx, err, func() { h.change(ctx, op, in, r, respond) }, func(err error) { finish(nil, err) }) {
+			finish(result.Note, err)
+		}
 	})
 }
 
@@ -131,7 +138,7 @@ func (h *host) apply(record *core.Record, key string, now time.Time, out core.Ou
 	if v.Removed {
 		add(timerEntry(timerKey(key, compactTimer), &core.Timer{Due: now.Add(compactAfter), Body: jsontext.Value("{}")}))
 	}
-	if err = cmp.Or(err, h.space.admit(*record, out, v)); err != nil {
+	if err != nil {
 		return store.Decision{}, err
 	}
 	*record = out.Record

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -46,7 +47,9 @@ func (h *host) userAdvice() string {
 func requestStorage(ctx context.Context, bus *runtime.Bus, function string) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = bus.Ask(ctx, custom.ReportSubject(function), custom.Report{Replica: "starting", New: true, Stopped: true}, nil)
+	if isKnown, _ := createSmall(ctx, bus, function); !isKnown {
+		_ = bus.Ask(ctx, custom.ReportSubject(function), custom.Report{Replica: "starting", New: true, Stopped: true}, nil)
+	}
 }
 
 // reporter runs a replica's readiness checks, and reports the results to the registry.
@@ -114,15 +117,22 @@ func (r *reporter) run(ctx context.Context, onReady func()) {
 func (r *reporter) send(ctx context.Context, report custom.Report) {
 	ctx, cancel := context.WithTimeout(ctx, custom.ReportInterval)
 	defer cancel()
-	report.Replica, report.Version, report.New = r.id, r.function.Version, r.bucket.Made().IsZero()
+	report.Replica, report.Version = r.id, r.function.Version
+	var createErr error
+	isNew := r.bucket.Made().IsZero()
+	if isNew {
+		var isKnown bool
+		isKnown, createErr = createSmall(ctx, r.bus, r.def.Name)
+		report.New = !isKnown
+	}
 	report.Problems = report.Problems[:min(len(report.Problems), custom.MaxProblems)]
 	for i, text := range report.Problems {
 		report.Problems[i] = strings.ToValidUTF8(text[:min(len(text), custom.MaxText)], "")
 	}
 	var failure *wire.Error
-	if err := r.askRegistry(ctx, custom.ReportSubject(r.def.Name), report, nil); err != nil {
+	if err := cmp.Or(createErr, r.askRegistry(ctx, custom.ReportSubject(r.def.Name), report, nil)); err != nil {
 		failure = wire.AsError(err)
-	} else if report.New {
+	} else if isNew {
 		r.bus.Account().Poll() // find the new streams without waiting for the next poll
 	}
 	r.lastErr.Store(failure)
