@@ -69,7 +69,11 @@ func reflectType(t reflect.Type, isOpen bool) *jsonschema.Schema {
 		case describesItself(t), t == reflect.TypeFor[time.Time]():
 			return nil
 		case encodesItself(t):
-			return &jsonschema.Schema{Type: encodedType(t)}
+			s := &jsonschema.Schema{Type: encodedType(t)}
+			if s.Type == "array" {
+				s.Items = &jsonschema.Schema{} // the library applies some tags to it
+			}
+			return s
 		case t.Kind() == reflect.Array && t.Elem() == reflect.TypeFor[byte]():
 			return &jsonschema.Schema{Type: "string", ContentEncoding: "base64"}
 		case expanded[t] && t.Name() != "" && IsRecursive(t):

@@ -36,6 +36,10 @@ func (colour) JSONSchema() *jsonschema.Schema {
 	return &jsonschema.Schema{Type: "string", Enum: []any{"red", "green"}}
 }
 
+type pair struct{ a, b int }
+
+func (p pair) MarshalJSON() ([]byte, error) { return json.Marshal([]int{p.a, p.b}) }
+
 type payment struct {
 	Card string `json:"card,omitzero" jsonschema:"oneof_required=card"`
 	IBAN string `json:"iban,omitzero" jsonschema:"oneof_required=bank"`
@@ -69,6 +73,7 @@ type order struct {
 	Day     string          `json:"day,omitzero" jsonschema:"format=date"`
 	Hash    [2]byte         `json:"hash,omitzero"`
 	Addr    netip.Addr      `json:"addr,omitzero"`
+	Pair    pair            `json:"pair,omitzero" jsonschema:"pattern=^a"`
 	More    *extensible     `json:"more,omitzero"`
 }
 
