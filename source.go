@@ -49,6 +49,7 @@ import (
 //go:embed runtime/leader/*[^t].go
 //go:embed runtime/lease/*[^t].go
 //go:embed runtime/link/*[^t].go runtime/link/*[^s]t.go
+//go:embed runtime/otlp/*[^t].go
 //go:embed runtime/payload/*[^t].go runtime/payload/*[^s]t.go
 //go:embed runtime/pulse/*[^t].go
 //go:embed runtime/queue/*[^t].go

@@ -34,4 +34,5 @@
 //
 // Records, requests and replies are structs with json tags. A request field is required unless its
 // tag has omitzero or omitempty. The tag jsonschema_description sets the help of the field's flag.
+// The keywords in a jsonschema tag, such as enum and maximum, are published and enforced.
 package fn

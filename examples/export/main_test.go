@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -73,5 +75,12 @@ func TestItRunsOnceWhenTheClocksChange(t *testing.T) {
 				t.Errorf("the job began at %q, want %q", *began, want)
 			}
 		})
+	}
+}
+
+func TestItIsShort(t *testing.T) {
+	source, err := os.ReadFile("main.go")
+	if lines := bytes.Count(source, []byte("\n")); err != nil || lines > 30 {
+		t.Errorf("main.go has %d lines, and may have 30: %v", lines, err)
 	}
 }

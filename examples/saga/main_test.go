@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"testing"
 
 	"muster/fn/fntest"
@@ -33,5 +35,12 @@ func TestEachOrderEndsInItsState(t *testing.T) {
 		if o, _ := r.Record(key); o.State != want[0] || requests != want[1] {
 			t.Errorf("order %s is %s after the requests %s, want %v", key, o.State, requests, want)
 		}
+	}
+}
+
+func TestItIsShort(t *testing.T) {
+	source, err := os.ReadFile("main.go")
+	if lines := bytes.Count(source, []byte("\n")); err != nil || lines > 70 {
+		t.Errorf("main.go has %d lines, and may have 70: %v", lines, err)
 	}
 }

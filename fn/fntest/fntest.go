@@ -25,6 +25,7 @@ import (
 	"muster/fn"
 	"muster/fn/internal/core"
 	"muster/internal/custom"
+	"muster/internal/exact"
 	"muster/wire"
 )
 
@@ -86,7 +87,7 @@ func Call[Out, R, In any](r *Runner[R], op, key string, in In) (out Out, err err
 	if r.drain(); err != nil {
 		return out, err
 	}
-	if err := json.Unmarshal(reply, &out, json.RejectUnknownMembers(true)); err != nil {
+	if err := exact.Unmarshal(reply, &out, json.RejectUnknownMembers(true)); err != nil {
 		r.t.Fatalf("the reply of %s is not a %T: %v", op, out, err)
 	}
 	return out, nil
@@ -115,7 +116,7 @@ func (r *Runner[R]) Record(key string) (record R, exists bool) {
 	r.t.Helper()
 	value := r.records[key].Value
 	if value != nil {
-		if err := json.Unmarshal(value, &record); err != nil {
+		if err := exact.Unmarshal(value, &record); err != nil {
 			r.t.Fatalf("decode the record of %s: %v", key, err)
 		}
 	}

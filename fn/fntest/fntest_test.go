@@ -136,3 +136,58 @@ func TestOnDeadLetterGetsTheError(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestRepliesReturnToTheirRecord(t *testing.T) {
+	f := notes(func(c *fn.Call, _ *record) {
+		reply := c.ReplyTo("replied", "failed")
+		reply.Send("mail.send", note{c.Caller}, "a@b.org")
+		reply.Send("mail.send", note{"second"}, "c@d.org")
+		reply.Send("notes.note", note{}, "own")
+	})
+	f.Sends("mail.send")
+	fn.Private(f, "replied", func(_ *fn.Call, r *record, in note) error { r.Notes = append(r.Notes, in.Text); return nil })
+	fn.Private(f, "failed", func(_ *fn.Call, r *record, in fn.Failure) error {
+		r.Notes = append(r.Notes, string(in.Code)+" "+string(in.Request))
+		return nil
+	})
+	fn.Read(f, "last", "", func(_ *fn.Call, r record, _ struct{}) (note, error) { return note{r.Notes[len(r.Notes)-1]}, nil })
+	r := fntest.New(t, f)
+	r.Caller = "operator.ann"
+	if _, err := fntest.Call[struct{}](r, "do", "::1", struct{}{}); err != nil {
+		t.Fatal(err)
+	}
+	if want := (fntest.Send{Op: "mail.send", Keys: []string{"a@b.org"}, Body: `{"text":"operator.ann"}`}); len(r.Sent) != 2 || !reflect.DeepEqual(r.Sent[0], want) {
+		t.Errorf("sent %v", r.Sent)
+	}
+	fntest.Reply(r, "mail.send", map[string]string{"text": "sent", "unknown": "field"}, nil)
+	fntest.Reply(r, "mail.send", struct{}{}, errRefused)
+	want := []string{`Refused {"text":""}`, "sent", `Refused {"text":"second"}`}
+	if got, _ := r.Record("::1"); !reflect.DeepEqual(got.Notes, want) {
+		t.Errorf("got %q, want %q", got.Notes, want)
+	}
+	if last, err := fntest.Call[note](r, "last", "::1", struct{}{}); err != nil || last.Text != want[2] {
+		t.Errorf("the read-only op returned %v, %v", last, err)
+	}
+}
+
+func TestRecordsAreUpgradedAndExpire(t *testing.T) {
+	type first struct {
+		Lines int `json:"lines"`
+	}
+	f := notes(nil)
+	fn.Upgrade(f, 2, func(old first) note { return note{strings.Repeat("x", old.Lines)} })
+	fn.Upgrade(f, 3, func(old note) record { return record{[]string{old.Text}} })
+	f.Expire(time.Hour)
+	r := fntest.New(t, f)
+	fntest.Put(r, "a", 1, first{2})
+	fntest.Put(r, "b", 2, note{"text"})
+	r.Advance(59 * time.Minute)
+	if got, err := fntest.Call[record](r, "note", "a", note{"new"}); err != nil || !reflect.DeepEqual(got.Notes, []string{"xx", "new 00:59"}) {
+		t.Errorf("got %q, %v", got.Notes, err)
+	}
+	r.Advance(time.Minute)
+	_, hasA := r.Record("a")
+	if _, hasB := r.Record("b"); !hasA || hasB {
+		t.Errorf("after an hour, a exists: %t, and b: %t", hasA, hasB)
+	}
+}

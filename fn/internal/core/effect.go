@@ -37,12 +37,12 @@ type Effect struct {
 // AddEffect adds an effect to f.
 func AddEffect[In, Out any](f *Function, name string, timeout time.Duration, handler func(ctx context.Context, id, key string, in In) (Out, error)) {
 	f.checkNew("effect", name)
-	f.check("request of effect "+name, checkType[In]())
+	validate := requestCheck[In](f, "request of effect "+name)
 	f.check("result of effect "+name, checkType[Out]())
 	if timeout <= 0 || timeout > MaxEffectTimeout {
 		f.check("effect "+name, fmt.Errorf("the time limit must be positive and at most %v, not %v", MaxEffectTimeout, timeout))
 	}
-	request := spec.Op{Required: true, Validate: checkDepth}.WithTypes(reflect.TypeFor[In](), nil)
+	request := spec.Op{Required: true, Validate: validate}.WithTypes(reflect.TypeFor[In](), nil)
 	f.Effects[name] = &Effect{name, timeout, request, func(ctx context.Context, id, key string, body []byte) ([]byte, error) {
 		var in In
 		if err := unmarshalUnlessEmpty(body, &in); err != nil {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"muster/internal/custom"
+	"muster/internal/schema"
 )
 
 // Function is the definition of a custom function.
@@ -30,6 +31,8 @@ type Function struct {
 	decode   func(value []byte) (Record, error)
 	upgrades map[int]upgrade // by the version that each produces
 	mistakes []error
+
+	recordRules *schema.Rules
 }
 
 // Subscription passes the messages on an application's subject to an op.
@@ -50,7 +53,7 @@ func New[R any](name, key string) *Function {
 	}
 	f.check("function", custom.CheckName(name))
 	f.check("key", custom.CheckWord(key))
-	f.check("record", checkType[R]())
+	f.recordRules = compileRules[R](f, "record", schema.CompileEncoded)
 	return f
 }
 

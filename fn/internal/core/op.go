@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"muster/internal/custom"
+	"muster/internal/schema"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -35,6 +36,8 @@ type Op struct {
 	spec     spec.Op // without a handler
 	describe func(spec.Op, Handler) spec.Op
 	run      func(c *Call, stored Record, body []byte) (Outcome, error)
+
+	replyRules *schema.Rules
 }
 
 // Request is a request whose body the runtime has validated.
@@ -52,18 +55,18 @@ type Handler func(ctx context.Context, r Request, respond func(any, error))
 // AddOp adds an op to f.
 func AddOp[R, In, Out any](f *Function, kind Kind, name, help string, handler func(*Call, *R, In) (Out, error)) {
 	f.checkNew("op", name)
-	f.check("request of op "+name, checkType[In]())
-	f.check("reply of op "+name, checkType[Out]())
+	validate := requestCheck[In](f, "request of op "+name)
+	replyRules := compileRules[Out](f, "reply of op "+name, schema.CompileEncoded)
 	describe := func(op spec.Op, handle Handler) spec.Op {
 		return spec.NewHotOp[In, Out](op, func(ctx context.Context, r *spec.Request[In], respond func(any, error)) {
 			handle(ctx, Request{KeyOf(r.IDs[len(r.IDs)-1]), r.Data, r.Caller, r.Origin, r.Header}, respond)
 		})
 	}
 	f.Ops[name] = &Op{
-		Name: name, Kind: kind, describe: describe,
+		Name: name, Kind: kind, describe: describe, replyRules: replyRules,
 		spec: describe(spec.Op{
 			Name: name, Description: help, IDs: []string{f.Key}, Changes: kind != ReadOnly, ReadOnly: kind == ReadOnly,
-			TextKey: true, Required: true, Validate: checkDepth,
+			TextKey: true, Required: true, Validate: validate,
 		}, nil),
 		run: func(c *Call, stored Record, body []byte) (Outcome, error) {
 			return runHandler(c, stored, body, handler)

@@ -12,6 +12,8 @@ import (
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
+
+	"muster/internal/exact"
 )
 
 // This file decodes stored records, and upgrades those of earlier versions.
@@ -43,7 +45,7 @@ func AddUpgrade[Old, New any](f *Function, version int, convert func(Old) New) {
 	}
 	f.upgrades[version] = upgrade{reflect.TypeFor[Old](), reflect.TypeFor[New](), func(value []byte) ([]byte, error) {
 		var old Old
-		if err := json.Unmarshal(value, &old); err != nil {
+		if err := exact.Unmarshal(value, &old); err != nil {
 			return nil, err
 		}
 		return encodeValue("the upgraded record", new(convert(old)))
@@ -173,7 +175,7 @@ func WithVersion(value []byte, version int) []byte {
 
 func decodeRecord[R any](value []byte) (Record, error) {
 	var r R
-	if err := json.Unmarshal(value, &r); err != nil {
+	if err := exact.Unmarshal(value, &r); err != nil {
 		return Record{}, err
 	}
 	known, err := json.Marshal(&r, deterministic)

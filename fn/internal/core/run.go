@@ -9,6 +9,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/internal/custom"
+	"muster/internal/exact"
 	"muster/runtime/payload"
 	"muster/runtime/store"
 	"muster/wire"
@@ -32,7 +33,7 @@ func unmarshalUnlessEmpty[T any](data []byte, into *T) error {
 	if len(bytes.TrimSpace(data)) == 0 {
 		return nil
 	}
-	return json.Unmarshal(data, into)
+	return exact.Unmarshal(data, into)
 }
 
 // encodeValue returns what a handler has produced as JSON, if that is within the limits. what describes
@@ -62,6 +63,8 @@ func (o *Op) Run(f *Function, in Input, stored Record, body []byte) (out Outcome
 	}
 	if len(out.Record.Value) > MaxBytes { // with the fields of other builds
 		return Outcome{}, store.TooLarge("the record of "+in.Key, len(out.Record.Value), MaxBytes)
+	} else if err := o.checkOutcome(f, stored, out); err != nil {
+		return Outcome{}, err
 	}
 	return out, nil
 }

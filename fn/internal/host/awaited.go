@@ -39,7 +39,9 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 		return err
 	}
 	in := core.Input{Key: core.KeyOf(r.IDs[1]), ID: r.Origin.Cause, Hops: r.Origin.Hops, Trace: r.Origin.Trace}
+	endSpan := h.startAwaitedSpan(a, &in)
 	result, err := h.attempt(ctx, a, in)
+	endSpan(err)
 	var failure *wire.Error
 	if err != nil {
 		failure = wire.AsError(err)

@@ -41,6 +41,7 @@ type host struct {
 	bucket  *runtime.Bucket
 	records *store.Store[*core.Record]
 	log     *slog.Logger
+	tracer  spec.Tracer // nil if tracing is off
 
 	preferred atomic.Bool   // this replica does the background work
 	lastWrite atomic.Uint64 // a recent revision that this replica has written

@@ -97,7 +97,10 @@ func Run(ctx context.Context, def *core.Function, c Config) (err error) {
 	if err := def.Err(); err != nil {
 		return err
 	}
-	tracer, flushSpans := newTracer(ctx, def.Name, c.Log)
+	tracer, flushSpans, err := newTracer(ctx, def.Name, c.Log)
+	if err != nil {
+		return err
+	}
 	defer flushSpans()
 	inbox := func(*nats.Options) string { return custom.Inbox(def.Name) }
 	bus, err := runtime.Connect(runtime.Options{
@@ -115,6 +118,7 @@ func Run(ctx context.Context, def *core.Function, c Config) (err error) {
 
 	requestStorage(ctx, bus, def.Name)
 	h := newHost(def, bus, c.Log.With("function", def.Name))
+	h.tracer = tracer
 	reporter, metrics := newReporter(h, h.function(version())), prometheus.NewRegistry()
 	metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), prometheus.NewGaugeFunc(
 		prometheus.GaugeOpts{Name: "muster_timers", Help: "Timers that have not fired yet.", ConstLabels: prometheus.Labels{"function": def.Name}},

@@ -201,7 +201,9 @@ func (r *reaction) react(e custom.Event) (entry store.Entry, err error) {
 	return entry, nil
 }
 
-func (r *reaction) runReaction(in core.Input, t custom.Transition) ([]core.Message, error) {
+func (r *reaction) runReaction(in core.Input, t custom.Transition) (_ []core.Message, err error) {
+	endSpan := r.startSpan(&in.Trace, in.Key, in.ID, " on ", r.kind)
+	defer func() { endSpan(err) }()
 	defer r.problems.ended(r.problems.began("the reaction to ", r.kind, in.Key, 0))
 	return r.def.Reactions[r.kind].Run(r.def, in, t)
 }

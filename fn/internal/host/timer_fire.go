@@ -73,10 +73,14 @@ type due struct {
 // runDue runs the op of d. If that fails for good, or isLast is true, it stores a dead letter instead.
 func (h *host) runDue(ctx context.Context, d due, isLast bool) error {
 	d.next = following(d.stored, d.next)
+	endSpan := h.startSpan(&d.Trace, d.key, d.ID, ".", d.Op)
 	isStored, err := h.runOp(ctx, d)
 	if isStored || errors.Is(err, errNotDue) {
+		endSpan(nil)
 		return err
-	} else if err == nil { // the record needs no new revision
+	}
+	endSpan(err)
+	if err == nil { // the record needs no new revision
 		return h.write(ctx, d.next)
 	}
 	e := wire.AsError(h.explain(d.key, err, true))
