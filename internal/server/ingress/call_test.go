@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/internal/server/enrol"
+	"muster/runtime"
 	"muster/wire"
 )
 
@@ -56,7 +57,7 @@ func TestCall_RefusesMistakes(t *testing.T) {
 			status     int
 			want, line string
 		}{
-			{404, "custom function", "POST /declare/remove/h1"}, {404, "custom function", "GET /secret/list"},
+			{404, "custom function", "POST /declare/remove/h1"}, {404, "custom function", "GET /secret/list"}, {404, "custom function", "OPTIONS *"},
 			{404, "custom function", "POST /registry/define/shop"}, {404, "custom function", "POST /trigger/shop/buy"},
 			{404, "/FUNCTION/OP/KEY", "POST /shop/private_pay/k"}, {404, "/FUNCTION/OP/KEY", "POST /shop/buy"}, {404, "/FUNCTION/OP/KEY", "GET /"},
 			{404, "/FUNCTION/OP/KEY", "POST /shop/buy.k/k"}, {404, "is not known", "POST /other/buy/k"}, {404, "has no op sell", "POST /shop/sell/k"},
@@ -97,6 +98,17 @@ func TestWithoutTokens_OnlyLocalProgramsAreServed(t *testing.T) {
 			w.expect(403, "has no tokens", "POST /shop/buy/k", `{"item":"a"}`, header, "Prefer: respond-async")
 		}
 		w.expectStored()
+	})
+}
+
+func TestWithoutTokens_ARejectedUserIsNamed(t *testing.T) {
+	inWorld(t, false, func(w *world) {
+		w.config.Dial = func(options ...nats.Option) (*nats.Conn, error) {
+			return runtime.URL(w.url)(append(options, nats.UserInfo("caller", "wrong"))...)
+		}
+		w.listen()
+		time.Sleep(time.Second)
+		w.expect(503, "check --ingress-context", "POST /shop/buy/k", "")
 	})
 }
 

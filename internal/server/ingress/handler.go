@@ -7,7 +7,9 @@ import (
 	"strconv"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nuid"
 
+	"muster/runtime/store"
 	"muster/wire"
 )
 
@@ -30,9 +32,14 @@ var jsonType, noSniffing, noStore = []string{wire.ContentTypeJSON}, []string{"no
 func (g *Ingress) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	x := exchange{Request: r, response: h}
-	status, body, err := g.handle(&x)
-	if err != nil {
+	var status int
+	var body []byte
+	if err := store.CatchPanic(func() (err error) { status, body, err = g.handle(&x); return err }); err != nil {
 		e := wire.AsError(err)
+		if e.Code == wire.Internal {
+			x.id = cmp.Or(x.id, nuid.Next())
+			g.log.Error("an HTTP request failed", "function", x.function, "op", x.op, "request_id", x.id, "cause", err)
+		}
 		status, body = e.Status(), errorBody(e, x.id)
 		if e.Code == methodNotAllowed {
 			h.Set("Allow", e.Details["allow"].(string))

@@ -63,6 +63,7 @@ type Ingress struct {
 	server   *http.Server
 	listener *listener
 	bus      *runtime.Bus
+	log      *slog.Logger
 	sessions *sessions // nil without tokens
 	local    *session  // nil with tokens
 
@@ -77,7 +78,7 @@ func Listen(c Config) (_ *Ingress, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on --ingress: %w", err)
 	}
-	g := &Ingress{URL: "http://" + socket.Addr().String(), listener: &listener{Listener: socket}, bus: c.Bus}
+	g := &Ingress{URL: "http://" + socket.Addr().String(), listener: &listener{Listener: socket}, bus: c.Bus, log: c.Log}
 	if c.Users != nil {
 		g.sessions = newSessions(c.Users)
 	} else if g.local, err = newLocalSession(c.Dial); err != nil {
@@ -92,7 +93,8 @@ func Listen(c Config) (_ *Ingress, err error) {
 	g.server = &http.Server{
 		Handler: http.HandlerFunc(g.serveHTTP), ConnContext: markSurplus, ConnState: g.refuseSlowHeaders,
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
-		ErrorLog: slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug), // anyone can cause a failed handshake
+		DisableGeneralOptionsHandler: true,                                                // it would let strangers keep a connection
+		ErrorLog:                     slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug), // anyone can cause a failed handshake
 	}
 	var accepted net.Listener = g.listener
 	if c.TLS != nil {

@@ -76,7 +76,7 @@ func (s *session) request(m *nats.Msg) (*nats.Msg, error) {
 	if err := s.nc.PublishMsg(m); errors.Is(err, nats.ErrMaxPayload) {
 		s.finish(number, result{err: wire.Errorf(wire.TooLarge, "the request exceeds the max_payload of NATS").With("size", len(m.Data)).With("limit", s.nc.MaxPayload())})
 	} else if err != nil {
-		s.finish(number, result{err: server.NotConnected()})
+		s.finish(number, result{err: s.notConnected()})
 	}
 	timeout := time.NewTimer(replyTimeout)
 	defer timeout.Stop()
@@ -88,6 +88,14 @@ func (s *session) request(m *nats.Msg) (*nats.Msg, error) {
 			s.finish(number, result{err: wire.Errorf(wire.DeadlineExceeded, "no reply within %v; retry with the same Idempotency-Key", replyTimeout).With("outcome", wire.Unknown)})
 		}
 	}
+}
+
+func (s *session) notConnected() *wire.Error {
+	e := server.NotConnected()
+	if errors.Is(s.nc.LastError(), nats.ErrAuthorization) {
+		e.Message += ", which rejects the ingress's user; check --ingress-context"
+	}
+	return e
 }
 
 // finish delivers a request's result, unless it has one.
