@@ -46,7 +46,7 @@ func restoreNotice(n *node.Node) string {
 	if !n.HasRestored() {
 		return fmt.Sprintf("The cluster was already restored from the backup of %s, so --restore is ignored. To restore it again, empty every node's store.\n", taken)
 	}
-	usersLine := "Users revoked since then are valid again, and users added since then must enrol again. All tokens are void. See: muster user list"
+	usersLine := "Users revoked since then are valid again, and users added since then must enrol again. Unused tokens for enrolling are void. See: muster user list"
 	if n.Restore.Pin == "" || n.DropUsers {
 		usersLine = "No users were restored. Enrol each hive, sled and person with: muster user add"
 	}
