@@ -99,7 +99,7 @@ var goBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
 func TestFunctionsPage_CodeIsReal(t *testing.T) {
 	const counter = "../cmd/muster/internal/scaffold/template/main.go.txt"
 	var sources string
-	for _, file := range []string{counter, "../examples/ipam/main.go", "../fn/example_test.go"} {
+	for _, file := range []string{counter, "../examples/ipam/main.go", "../examples/webhook/main.go", "../fn/example_test.go"} {
 		sources += strings.Join(readLines(t, file), "\n") + "\n"
 	}
 	for _, page := range []string{"../README.md", "../docs/functions.md"} {

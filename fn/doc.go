@@ -29,8 +29,11 @@
 //   - [Call.Send] requests an op of this or another function.
 //   - [Call.SetTimer] requests an op on the same record later.
 //   - [Call.Effect] runs code that may do I/O; see [Effect].
+//   - [Call.ReplyTo] returns the outcome of a send or an effect to a [Private] op.
 //
-// [On] reacts to the changes of other records. Package fntest runs a function without a server.
+// Besides callers, [Function.Schedule], [Function.Subscribe] and [Function.Webhook] request ops, and [On]
+// reacts to the changes of other records. [Read] adds a read-only op. [Upgrade] changes the record's type,
+// and [Function.Expire] deletes idle records. Package fntest runs a function without a server.
 //
 // Records, requests and replies are structs with json tags. A request field is required unless its
 // tag has omitzero or omitempty. The tag jsonschema_description sets the help of the field's flag.

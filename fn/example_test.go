@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"time"
 
 	"muster/fn"
 )
@@ -42,5 +43,57 @@ func ExampleEffect() {
 		}
 		return nil
 	})
+	f.Main()
+}
+
+type Cart struct {
+	Items []string `json:"items"`
+	Cents int      `json:"cents,omitzero"`
+	Error string   `json:"error,omitzero"`
+}
+
+type Price struct {
+	Cents int `json:"cents"`
+}
+
+func ExampleCall_ReplyTo() {
+	f := fn.New[Cart]("cart", "customer")
+	fn.Change(f, "fill", "replace the items", func(c *fn.Call, cart *Cart, in Cart) (struct{}, error) {
+		*cart = Cart{Items: in.Items}
+		c.ReplyTo("priced", "unpriced").Effect("price", *cart)
+		return struct{}{}, nil
+	})
+	fn.EffectWithResult(f, "price", time.Minute, func(_ context.Context, _, _ string, in Cart) (Price, error) {
+		return Price{100 * len(in.Items)}, nil // a real effect would ask a service
+	})
+	fn.Private(f, "priced", func(_ *fn.Call, cart *Cart, in Price) error {
+		cart.Cents = in.Cents
+		return nil
+	})
+	fn.Private(f, "unpriced", func(_ *fn.Call, cart *Cart, in fn.Failure) error {
+		cart.Error = in.Message
+		return nil
+	})
+	f.Main()
+}
+
+func ExampleFunction_Schedule() {
+	f := fn.New[Cart]("cart", "customer")
+	fn.Private(f, "clear", func(c *fn.Call, _ *Cart, _ struct{}) error {
+		c.Delete()
+		return nil
+	})
+	f.Schedule("30 2 * * * Europe/Berlin", "clear", "guest")
+	f.Main()
+}
+
+type CartV1 struct {
+	Items string `json:"items"`
+}
+
+func ExampleUpgrade() {
+	f := fn.New[Cart]("cart", "customer")
+	fn.Upgrade(f, 2, func(old CartV1) Cart { return Cart{Items: strings.Fields(old.Items)} })
+	fn.Read(f, "items", "show the items", func(_ *fn.Call, cart Cart, _ struct{}) (Cart, error) { return cart, nil })
 	f.Main()
 }

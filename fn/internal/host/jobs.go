@@ -22,7 +22,7 @@ import (
 // those of effects cannot have.
 const (
 	jobResend     = "failed_send"      // the body is a core.Message, which is sent again
-	jobUnreadable = "unreadable_entry" // a replay only removes the dead letter
+	jobUnreadable = "unreadable_entry" // a replay sends the entry's messages if this build can decode them
 	jobReaction   = "on_"              // followed by a kind; the body is a custom.Transition
 )
 
@@ -57,16 +57,32 @@ func (h *host) jobs() (all []spec.Op) {
 	for _, r := range h.reactions {
 		add(jobReaction+r.kind, replay, r.replay)
 	}
-	add(jobUnreadable, replay, func(context.Context, string, string, []byte) error { return nil })
+	add(jobUnreadable, replay, func(ctx context.Context, _, _ string, body []byte) error {
+		var entry struct {
+			Value []byte `json:"value"`
+		}
+		var messages []core.Message // a released build takes those with escaped keys to be malformed
+		if json.Unmarshal(body, &entry) != nil || json.Unmarshal(entry.Value, &messages) != nil {
+			return nil
+		}
+		return h.resend(ctx, slices.DeleteFunc(messages, func(m core.Message) bool { return isMalformed(&m) }))
+	})
 	add(jobResend, replay, func(ctx context.Context, _, _ string, body []byte) error {
 		var m core.Message
 		if json.Unmarshal(body, &m) != nil || isMalformed(&m) {
 			return wire.Invalid("", "the body is not a send")
 		}
-		m.Created, m.Hops = h.now(), 1
-		return h.enqueue(ctx, []core.Message{m})
+		return h.resend(ctx, []core.Message{m})
 	})
 	return all
+}
+
+// resend adds messages to the outbox again, with their old ids and a new time for retries.
+func (h *host) resend(ctx context.Context, messages []core.Message) error {
+	for i := range messages {
+		messages[i].Created, messages[i].Hops = h.now(), 1
+	}
+	return h.enqueue(ctx, messages)
 }
 
 // runEffect makes one attempt at an effect. If the effect is running already, because its job was
