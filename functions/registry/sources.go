@@ -2,31 +2,17 @@ package registry
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
-	"time"
-
-	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/custom"
 	"muster/internal/health"
-	"muster/internal/written"
 	"muster/runtime"
-	"muster/runtime/server"
 	"muster/wire"
 )
 
 // This file manages the streams in which messages on applications' subjects wait for a function.
-
-const (
-	// sourceBytes is the initial limit of a source stream. JetStream reserves it in full.
-	sourceBytes = 8 << 20
-	// sourceDuplicates is the shortest window that JetStream allows. It compares ids across subjects, so
-	// one publisher could suppress another's messages. The function detects repeats for each subject.
-	sourceDuplicates = 100 * time.Millisecond
-
-	codeSubjectsOverlap jetstream.ErrorCode = 10065
-)
 
 func (r *registry) sourceOps() []runtime.Op {
 	return []runtime.Op{
@@ -45,7 +31,7 @@ func (r *registry) subscribe(ctx context.Context, req *runtime.Request[custom.Su
 	} else if err := custom.CheckPattern(pattern); err != nil {
 		return nil, wire.Invalid("pattern", "%v", err)
 	}
-	err := r.capture(ctx, function, true, func(captured []string) []string {
+	err := r.bus.CaptureSubjects(ctx, function, true, func(captured []string) []string {
 		// The server sets this header on a request from another account. With accounts, only grants
 		// direct messages to the stream, so that withdrawing one stops them.
 		if req.Header[wire.HeaderRequestInfo] != nil {
@@ -53,7 +39,7 @@ func (r *registry) subscribe(ctx context.Context, req *runtime.Request[custom.Su
 		}
 		return withPattern(captured, pattern, req.Body.Only)
 	})
-	if api := server.APIError(err); api != nil && api.ErrorCode == codeSubjectsOverlap {
+	if errors.Is(err, runtime.ErrSubjectsOverlap) {
 		return nil, wire.Invalid("pattern", "the subject %s overlaps those of another function or stream, and only one can take a message; "+
 			"find it with: nats stream ls --subject '%[1]s'", pattern)
 	}
@@ -71,43 +57,7 @@ func withPattern(captured []string, pattern string, only []string) []string {
 
 // releaseSubjects lets other functions take the subjects of one that is removed. Waiting messages stay.
 func (r *registry) releaseSubjects(ctx context.Context, function string) error {
-	return r.capture(ctx, function, false, func([]string) []string { return nil })
-}
-
-// capture sets the patterns that a function's source stream captures besides its granted subjects. It
-// creates a missing stream only if create is true.
-func (r *registry) capture(ctx context.Context, function string, create bool, patterns func(captured []string) []string) error {
-	account, name, granted := r.bus.Account(), custom.SourceStream(function), custom.SourceSubject(function, ">")
-	info, err := account.Info(ctx, name)
-	if err != nil || info == nil && !create {
-		return err
-	}
-	if info != nil {
-		config := info.Config
-		captured := slices.DeleteFunc(slices.Clone(config.Subjects), func(s string) bool { return s == granted })
-		if config.Subjects = append(patterns(captured), granted); slices.Equal(config.Subjects, info.Config.Subjects) {
-			return nil
-		}
-		written.Mark(ctx)
-		_, err = account.Link().JS.UpdateStream(ctx, config)
-	} else {
-		bucket, infoErr := account.Info(ctx, wire.BucketStream(custom.Bucket(function)))
-		if infoErr != nil {
-			return infoErr
-		} else if bucket == nil {
-			return wire.Errorf(wire.Unavailable, "the function's bucket does not exist yet").With("reason", wire.BucketMissing)
-		}
-		written.Mark(ctx)
-		_, err = account.Link().MakeStream(ctx, jetstream.StreamConfig{
-			Name: name, Description: "messages that wait for a custom function",
-			Subjects: append(patterns(nil), granted), SubjectTransform: &jetstream.SubjectTransformConfig{Source: granted, Destination: ">"},
-			MaxBytes: sourceBytes, Discard: jetstream.DiscardNew, Duplicates: sourceDuplicates, Replicas: bucket.Config.Replicas,
-		})
-	}
-	if err != nil {
-		return server.AsUnavailable("stream "+name, err)
-	}
-	return nil
+	return r.bus.CaptureSubjects(ctx, function, false, func([]string) []string { return nil })
 }
 
 // sourceProblems reports a source stream that is nearly full. No replica may be running to report it.
