@@ -15,9 +15,9 @@ type FunctionStatus struct {
 	WaitingTriggers uint64 `json:"waiting_triggers"`
 	WaitingEffects  uint64 `json:"waiting_effects"`
 	// DeadLetters is a lower bound if they are on more than 10,000 subjects.
-	DeadLetters uint64         `json:"dead_letters"`
+	DeadLetters uint64          `json:"dead_letters"`
 	Schedules   []FunctionTimer `json:"schedules"` // their next ticks, soonest first
-	See         string         `json:"see"`       // the command to run next
+	See         string          `json:"see"`       // the command to run next
 }
 
 // Default and maximum of [FunctionHistoryQuery.Limit] and [FunctionTimersQuery.Limit].

@@ -47,6 +47,7 @@ func withBoard(t *testing.T, text string, test func(*testing.T, *fixture)) {
 // objectPaths are the pages that repliesWithText can serve.
 var objectPaths = []string{
 	"/hives", "/hives/h1", "/apps", "/apps/web", "/rollouts", "/rollouts/web-2", "/racks", "/racks/r1", "/services", "/services/api",
+	"/functions", "/functions/shop",
 }
 
 func repliesWithText(text string) map[string]any {
@@ -55,7 +56,18 @@ func repliesWithText(text string) map[string]any {
 	sled := wire.Baseboard{PartNumber: "p", SerialNumber: "1"}
 	problems := []wire.RolloutHive{{Hive: "h1", Why: "failed", Error: text}}
 	app := wire.AppLine{App: "web", State: wire.AppUpdating, Version: 2, Good: 1, Hives: 3, Healthy: 2, Owner: text, Message: text}
+	shop := wire.CustomFunction{Function: "shop", Replicas: 1, Versions: []string{text}, Bytes: 1 << 20, MaxBytes: 1 << 30, Problems: []string{text}}
+	timer := wire.FunctionTimer{Due: time.Now(), Key: text, Op: text, Schedule: text}
 	return map[string]any{
+		"registry.list": wire.CustomFunctions{Functions: []wire.CustomFunction{shop}},
+		"registry.status.shop": wire.FunctionStatus{
+			CustomFunction: shop, State: wire.FunctionUnhealthy, WaitingEffects: 17, Schedules: []wire.FunctionTimer{timer}, See: "muster status",
+		},
+		"registry.timers.shop": wire.FunctionTimers{Function: "shop", Waiting: 3, Complete: true, Timers: []wire.FunctionTimer{timer}},
+		"registry.history.shop": wire.FunctionHistory{Next: 1, Changes: []wire.RecordChange{
+			{Time: time.Now(), Key: text, By: text, Record: []byte(`{"note":` + string(quoted) + `}`)},
+		}},
+
 		"declare.search": wire.HivesFound{Total: 1, Hives: []wire.HiveFound{{Hive: "h1", State: wire.HiveOff, Labels: map[string]string{"role": "web"}, Error: text}}},
 		"declare.status.h1": wire.HiveStatus{Hive: "h1", Revision: 7, AgeMS: new(int64), Problem: text, Agents: map[string]wire.AgentStatus{
 			"web": {Wanted: wire.Up, Reported: wire.Offline, Error: text, Warning: text, Observed: &wire.Observed{Restarts: 42}},

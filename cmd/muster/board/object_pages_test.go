@@ -11,7 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"muster/cmd/muster/board/internal/pages"
 	"muster/cmd/muster/glance"
+	"muster/runtime/spec"
 	"muster/wire"
 )
 
@@ -29,6 +31,8 @@ func TestPages_ShowAndLinkTheirObjects(t *testing.T) {
 			"/rollouts/web-2": {`href="../apps/web"`, `href="../hives/h1"`, `aria-label="failed" value="1" max="3"`},
 			"/racks/r1":       {"held up", `aria-label="shares stored" value="1" max="2"`, `aria-label="epoch committed" value="0"`},
 			"/services/api":   {"stale", "last known backends", "dns"},
+			"/functions":      {`href="./functions/shop"`, "unhealthy", "1 MiB of 1 GiB"},
+			"/functions/shop": {"<dd>17</dd>", "next tick", "And 2 more:", "{&#34;note&#34;:&#34;h1&#34;}", "muster function history shop"},
 		} {
 			f.expect(path, http.StatusOK, append(texts, "</html>", `!="/`)...)
 		}
@@ -51,7 +55,7 @@ func TestPages_InvalidInputSendsNoRequest(t *testing.T) {
 	withBoard(t, "x", func(t *testing.T, f *fixture) {
 		for _, path := range []string{
 			"/hives/*", "/hives/%3E", "/hives/a.b", "/hives/a%20b", "/hives/a/b", "/hives/a%2Fb", "/hives/a%0D%0A", "/racks/-a", "/services/%FF",
-			"/rollouts/" + strings.Repeat("a", 65), "/apps/" + strings.Repeat("a", wire.AppNameMax+1), "/apps?after=a.b",
+			"/rollouts/" + strings.Repeat("a", 65), "/apps/" + strings.Repeat("a", wire.AppNameMax+1), "/apps?after=a.b", "/functions/Shop", "/functions/app",
 			"/hives?name=*", "/hives?name=%zz", "/hives?label=role", "/hives?label=a=b=c", "/hives?label=a=1&label=a=2",
 		} {
 			f.expect(path, http.StatusBadRequest, "invalid", "<nav>", "!<script")
@@ -74,6 +78,7 @@ func TestPages_UnknownNames(t *testing.T) {
 			{"/apps/a", "app.status.a", wire.Errorf(wire.AppNotFound, "")},
 			{"/rollouts/a", "rollout.status.a", wire.Errorf(wire.RolloutNotFound, "")},
 			{"/racks/a", "join.status.a", wire.RackStatus{State: "uninitialized"}},
+			{"/functions/a", "registry.status.a", wire.Errorf(wire.RecordNotFound, "")},
 			{"/services/a", "resolve.lookup.a", wire.Errorf(wire.ServiceNotFound, "")},
 		} {
 			f.reply(c.subject, c.reply)
@@ -97,6 +102,25 @@ func TestHivePage_WithoutDeclaration(t *testing.T) {
 		f.reply("declare.status.h3", wire.Errorf(wire.HiveNotDeclared, ""))
 		f.expect("/hives/h3", http.StatusServiceUnavailable, "Status unknown since")
 	})
+}
+
+func TestFunctionPage_ListsNoTimersOfALargeBucket(t *testing.T) {
+	withBoard(t, "x", func(t *testing.T, f *fixture) {
+		f.reply("registry.status.shop", wire.FunctionStatus{CustomFunction: wire.CustomFunction{Bytes: 1 << 30}})
+		f.expect("/functions/shop", http.StatusOK, "muster function timers shop", "!No timers")
+		if requests := strings.Join(f.takeRequests(), " "); strings.Contains(requests, "registry.timers") {
+			t.Errorf("requests: %s", requests)
+		}
+	})
+}
+
+func TestOverview_LinksHealthyFunctions(t *testing.T) {
+	summary := glance.Summary{Sections: []glance.Section{{Title: "functions", Counts: []spec.Count{{State: "healthy (ipam, shop)", N: 2}}}}}
+	var out strings.Builder
+	err := writeOverviewEvents(&out, frame{Kinds: pages.Kinds()}, glance.Summary{}, summary)
+	if want := `</b> healthy (<a href="functions/ipam">ipam</a>, <a href="functions/shop">shop</a>)</li>`; err != nil || !strings.Contains(out.String(), want) {
+		t.Errorf("%v: %s", err, &out)
+	}
 }
 
 var noColour = []string{`!class="well"`, `!class="wrong"`, `!class="under_way"`}

@@ -162,7 +162,7 @@ func (c *opCommand) subjectNames() (ids []string, err error) {
 	}
 	check := checkName
 	if c.op.TextKey {
-		check = checkKey
+		check = cmdio.CheckKey
 	}
 	for i, id := range ids {
 		if err := check(expected[i], id); err != nil {
@@ -170,13 +170,6 @@ func (c *opCommand) subjectNames() (ids []string, err error) {
 		}
 	}
 	return ids, nil
-}
-
-func checkKey(kind, key string) error {
-	if err := wire.CheckKey(kind, key); err != nil {
-		return cli.Exit(cli.Refused, fmt.Errorf("%.80q: %s", key, wire.AsError(err).Message))
-	}
-	return nil
 }
 
 // checkName rejects a name that is not a valid subject token. A name with a dot, for example, would
@@ -247,7 +240,11 @@ func (c *opCommand) readFile(ctx context.Context, std cli.Streams, ids []string,
 		return body, err
 	}
 	text = c.resolveAliases(text)
-	if err = payload.Decode(text, reflect.New(requestType).Interface()); err == nil {
+	decode := payload.Decode
+	if c.op.Lenient {
+		decode = payload.DecodeLenient
+	}
+	if err = decode(text, reflect.New(requestType).Interface()); err == nil {
 		err = json.Unmarshal(text, &body)
 	}
 	if err != nil {

@@ -21,6 +21,9 @@ var replyCases = map[string]struct {
 	of           any
 	answer, want string
 }{
+	"a cursor that is a key can be pasted into a shell": {wire.Hives{}, `{"next":"-a'; $b"}`, `
+Next page: --before='-a'\''; $b'
+`},
 	"problems come first, and agent names are not field names": {wire.HiveStatus{}, `{"hive":"h1","reported_at":"2030-01-01T00:00:00Z","age_ms":4100,
 		"in_sync":false,"features":["scalars"],"agents":{"config":{"in_sync":true,"error":""},"error":{"in_sync":true},
 		"web":{"in_sync":false,"error":"a\u001b[2J\nb","since":"2026-01-01T09:00:00Z"}}}`, `

@@ -157,7 +157,7 @@ func functionOf(name string, schemas *spec.Schemas) (spec.Function, error) {
 		if custom.CheckWord(opName) != nil || hasKey && custom.CheckWord(op.IDs[0]) != nil || s.Request == nil || s.Reply == nil {
 			return fn, fmt.Errorf("the function %s describes its op %.40q in a form that this release does not know", name, opName)
 		}
-		op.Command.Help = fieldHelp(s.Request)
+		op.Command.Help, op.Lenient = fieldHelp(s.Request), s.Request.AdditionalProperties == nil
 		if opName != "schema" {
 			fn.Ops = append(fn.Ops, op.WithTypes(objectType(s.Request, 0), objectType(s.Reply, 0)))
 		}

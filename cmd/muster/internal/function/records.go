@@ -7,6 +7,7 @@ import (
 
 	"muster/cmd/muster/call/reply"
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/screen"
 	"muster/wire"
 )
@@ -25,8 +26,8 @@ func query[Body, Reply any](ctx context.Context, std cli.Streams, k Keyed, op st
 	var key string
 	if k.Key != nil {
 		key = *k.Key
-		if err := wire.CheckKey("key", key); err != nil {
-			return cli.Exit(cli.Refused, fmt.Errorf("%.80q: %s", key, wire.AsError(err).Message))
+		if err := cmdio.CheckKey("key", key); err != nil {
+			return err
 		}
 	}
 	client, err := k.open(nil)

@@ -150,7 +150,9 @@ func (e eraser) erase(ctx context.Context, confirm func(question string) error) 
 // verify fails if the function has run since it was observed as want.
 func (e eraser) verify(ctx context.Context, want stopped) error {
 	now, err := e.observe(ctx)
-	isSame := func(a, b *jetstream.StreamInfo) bool { return a.Config.Name == b.Config.Name && a.Created.Equal(b.Created) }
+	isSame := func(a, b *jetstream.StreamInfo) bool {
+		return a.Config.Name == b.Config.Name && a.Created.Equal(b.Created)
+	}
 	if err == nil && !(now.lastSeen.Equal(want.lastSeen) && slices.EqualFunc(now.streams, want.streams, isSame)) {
 		return cli.Exit(cli.Conflict, fmt.Errorf("the function %s has changed in the meantime; no data was deleted", e.function))
 	}
