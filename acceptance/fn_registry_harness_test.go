@@ -17,13 +17,16 @@ func actAsCustomFunction(t *testing.T, nc *nats.Conn) {
 	mustRequest(t, nc, "muster.registry.events.demo.demo", `{"timers_after":0}`).mustSucceed(t)
 }
 
-// useRegistry lists and removes the function of actAsCustomFunction.
+// useRegistry lists, inspects and removes the function of actAsCustomFunction.
 func useRegistry(t *testing.T, operator, reader *nats.Conn) {
 	t.Helper()
 	var list wire.CustomFunctions
 	if mustRequest(t, reader, "muster.registry.list", "").mustDecode(t, &list); len(list.Functions) != 1 || list.Functions[0].Replicas != 0 {
 		t.Errorf("the registry lists %+v", list)
 	}
+	mustRequest(t, reader, "muster.registry.status.demo", "").mustDecode(t, &wire.FunctionStatus{})
+	mustRequest(t, reader, "muster.registry.history.demo", "").mustDecode(t, &wire.FunctionHistory{})
+	mustRequest(t, reader, "muster.registry.timers.demo", "").mustDecode(t, &wire.FunctionTimers{})
 	mustRequest(t, operator, "muster.registry.remove.demo", "", "Muster-Request-Id", "once").mustSucceed(t)
 }
 

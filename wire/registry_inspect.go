@@ -11,7 +11,8 @@ import (
 type FunctionStatus struct {
 	CustomFunction
 	State string `json:"state"` // such as [FunctionHealthy]
-	// The triggers, including sends, and the effects that are queued, running or waiting for a retry.
+	// The triggers and the effects that are queued, running or waiting for a retry. Triggers include
+	// sends, and messages on the subjects that the function subscribes to.
 	WaitingTriggers uint64 `json:"waiting_triggers"`
 	WaitingEffects  uint64 `json:"waiting_effects"`
 	// DeadLetters is a lower bound if they are on more than 10,000 subjects.

@@ -93,6 +93,11 @@ func TestFunctionStatus_ExitCodesAndAdvice(t *testing.T) {
 		s.expect("dead list", cli.OK, "for.10=2E0=2E0=2E7 0 key 10.0.0.7 2 ", "!key c1")
 		s.expect("dead show 1", cli.OK, "key 10.0.0.7")
 
+		s.expect("function quota shop 2GB -o table", cli.OK, "The quota of shop is 2 GiB.")
+		s.expect("function quota shop 2", cli.Usage, "a unit")
+		s.expect("function quota shop ", cli.Usage, "empty")
+		s.expect("function list -o table", cli.OK, "of 2 GiB")
+
 		s.report(`"problems":["the effect mail fails: \u001b[2J"]`)
 		s.expect("function status shop -o table", 1, "state unhealthy", `problem the effect mail fails: \x1b[2J`, "!\x1b")
 		s.expect("function list -o table", cli.OK, `\x1b[2J`, "!\x1b")

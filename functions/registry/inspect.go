@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"muster/internal/custom"
+	"muster/internal/health"
 	"muster/runtime"
 	"muster/runtime/server"
 	"muster/runtime/spec"
@@ -86,9 +87,13 @@ func (r *registry) status(ctx context.Context, req *runtime.Request[struct{}]) (
 			s.Problems = append(s.Problems, fmt.Sprintf("cannot read its %s: %s", what, wire.AsError(err).Message))
 		}
 	}
-	s.WaitingTriggers, err = r.countWaiting(ctx, wire.StreamTriggers, wire.DurableTriggers(function))
+	s.WaitingTriggers, err = r.countWaiting(ctx, function)
 	note("triggers", err)
-	s.WaitingEffects, err = r.countWaiting(ctx, wire.StreamTriggers, wire.DurableTriggers(custom.Jobs(function)))
+	messages, err := r.bus.Account().Info(ctx, custom.SourceStream(function))
+	if note("messages", err); messages != nil {
+		s.WaitingTriggers += messages.State.Msgs
+	}
+	s.WaitingEffects, err = r.countWaiting(ctx, custom.Jobs(function))
 	note("effects", err)
 	var oldestLetter uint64
 	s.DeadLetters, oldestLetter, err = r.countDeadLetters(ctx, function)
@@ -109,8 +114,8 @@ func assess(s wire.FunctionStatus, oldestLetter uint64) (state, command string) 
 	switch {
 	case state == wire.FunctionHealthy:
 		return state, "muster function history " + s.Function
-	case state != wire.FunctionSilent && nearlyFull(s.CustomFunction):
-		return state, quotaCommand(s.Function)
+	case state != wire.FunctionSilent && health.Quota{Used: s.Bytes, Limit: s.MaxBytes}.NearlyFull():
+		return state, custom.QuotaCommand(s.Function)
 	case state != wire.FunctionSilent && oldestLetter != 0:
 		return state, fmt.Sprint("muster dead show ", oldestLetter)
 	}
@@ -120,15 +125,16 @@ func assess(s wire.FunctionStatus, oldestLetter uint64) (state, command string) 
 // codeNoConsumer is JetStream's error code for a consumer that does not exist.
 const codeNoConsumer = 10014
 
-// countWaiting returns the number of messages that a consumer has not finished. It is 0 if the
+// countWaiting returns the number of triggers that a queue's consumer has not finished. It is 0 if the
 // consumer is missing, which the function's replicas report.
-func (r *registry) countWaiting(ctx context.Context, stream, consumer string) (uint64, error) {
+func (r *registry) countWaiting(ctx context.Context, queue string) (uint64, error) {
+	consumer := wire.DurableTriggers(queue)
 	var info struct {
 		server.Ack
 		Pending        uint64 `json:"num_pending"`
 		Unacknowledged uint64 `json:"num_ack_pending"`
 	}
-	err := r.bus.Account().Link().Ask(ctx, wire.APIConsumerInfo(stream, consumer), nil, &info)
+	err := r.bus.Account().Link().Ask(ctx, wire.APIConsumerInfo(wire.StreamTriggers, consumer), nil, &info)
 	if e := info.Error; err == nil && e != nil && e.ErrorCode != codeNoConsumer && e.ErrorCode != server.CodeStreamNotFound {
 		err = e
 	}

@@ -2,12 +2,10 @@ package registry
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
 	"muster/internal/custom"
-	"muster/internal/health"
 	"muster/internal/parallel"
 	"muster/runtime"
 	"muster/runtime/spec"
@@ -17,12 +15,6 @@ import (
 const listCommand = "muster function list"
 
 func statusCommand(function string) string { return "muster function status " + function }
-
-func quotaCommand(function string) string { return "muster function quota " + function + " SIZE" }
-
-func nearlyFull(f wire.CustomFunction) bool {
-	return health.Quota{Used: f.Bytes, Limit: f.MaxBytes}.NearlyFull()
-}
 
 // maxPage keeps a page within one NATS message, even if every function has the most problems.
 const maxPage = 20
@@ -57,11 +49,9 @@ func (r *registry) statusOf(ctx context.Context, function string) (s wire.Custom
 	case err != nil:
 		s.Problems = append(s.Problems, wire.AsError(err).Message)
 	case info != nil: // the replicas report a missing bucket
-		s.Bytes, s.MaxBytes = int64(info.State.Bytes), max(info.Config.MaxBytes, 0)
-		if q := (health.Quota{Used: s.Bytes, Limit: s.MaxBytes}); q.NearlyFull() {
-			s.Problems = append(s.Problems, fmt.Sprintf("its bucket is %d%% full, and writes fail at the limit; raise it: nats stream edit %s --max-bytes SIZE", int(100*q.Share()), stream))
-		}
+		addStorage(&s, info)
 	}
+	s.Problems = append(s.Problems, r.sourceProblems(ctx, function)...)
 	return s, nil
 }
 

@@ -2,6 +2,7 @@ package discover
 
 import (
 	"fmt"
+	"math/big"
 	"reflect"
 	"regexp"
 	"slices"
@@ -36,7 +37,7 @@ func typeOf(s *jsonschema.Schema, depth int) reflect.Type {
 	case "boolean":
 		return reflect.TypeFor[bool]()
 	case "integer":
-		return reflect.TypeFor[int64]()
+		return reflect.TypeFor[big.Int]() // the function checks the range
 	case "number":
 		return reflect.TypeFor[float64]()
 	case "array":

@@ -27,6 +27,7 @@ type Command struct {
 	Status  status  `cmd:"" help:"Show one function's health, queues, failures and schedules."`
 	History history `cmd:"" help:"List the changes to a function's records, newest first."`
 	Timers  timers  `cmd:"" help:"List waiting timers and schedules' ticks, soonest first."`
+	Quota   quota   `cmd:"" help:"Set how much a function may store."`
 	Remove  remove  `cmd:"" help:"Retire a stopped function, and optionally delete its data."`
 }
 
