@@ -31,12 +31,12 @@ func TestOperateFunctionsPage(t *testing.T) {
 		}
 		if line == "muster function remove ipam" {
 			c.must("ipam", "allocate", "lab.example.org", "--owner", "db", "--context", caller)
-			c.must("ipam", "view", "lab.example.org", "--context", caller)
+			c.must("ipam", "view", "lab.example.org", "--context", reader)
 			c.refused(3, "Permissions Violation", "function", "history", "ipam", "--context", caller)
 			c.refused(4, "is running", "function", "remove", "ipam", "--data", "--yes", "--context", c.admin(0))
 			ipam.signal(syscall.SIGTERM)
 			ipam.waitExit(startLimit)
-			c.refused(5, "no replica", "ipam", "view", "lab.example.org", "--context", caller)
+			c.refused(5, "no replica", "ipam", "release", "lab.example.org", "--owner", "db", "--context", caller)
 			if history := c.must("function", "history", "ipam", "--context", reader); !strings.Contains(history, `"key":"lab.example.org"`) {
 				t.Errorf("the history of a stopped function: %s", history)
 			}

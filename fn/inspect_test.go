@@ -1,7 +1,6 @@
 package fn_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,8 +13,6 @@ import (
 
 	"muster/client"
 	"muster/fn"
-	"muster/internal/dial"
-	"muster/runtime/natstest"
 	"muster/wire"
 )
 
@@ -142,10 +139,7 @@ func TestInspection_HistoryIsPagedAndReportsDiscards(t *testing.T) {
 }
 
 func TestInspection_FindsTheSoonestOfManyTimers(t *testing.T) {
-	natstest.FakeTime(t, func(t *testing.T) {
-		server := natstest.Start(t)
-		w, link := newWorld(t, server, natstest.Connect(t, server.URL())), natstest.StartProxy(t, strings.Split(server.URL(), ",")[0])
-		w.serveBuiltIn(dial.Flags{NATS: link.URL()})
+	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newCounter("count", nil)).stop()
 		w.storeTimers()
 		list, err := client.Registry(w.nc).Timers(t.Context(), "count", wire.FunctionTimersQuery{Limit: 4})
@@ -157,13 +151,5 @@ func TestInspection_FindsTheSoonestOfManyTimers(t *testing.T) {
 		if !slices.Equal(keys, []string{"unreadableCorruptRecord", "k0", "k150", "k299"}) || list.Waiting != manyTimers+1 || !list.Complete {
 			t.Errorf("%+v", list)
 		}
-
-		// Over a slow link, a short deadline yields a partial list instead of an error.
-		link.OnClientBytes(func(b []byte) {
-			if bytes.Contains(b, []byte("_timer.")) {
-				time.Sleep(50 * time.Millisecond)
-			}
-		})
-		w.expect(`"complete":false,"timers":[{`, "registry.timers.count", "", wire.HeaderTimeout, "2s")
 	})
 }

@@ -46,15 +46,19 @@ func (r *registry) waitingTimers(ctx context.Context, req *runtime.Request[wire.
 		return nil, err
 	}
 	complete, err := r.scanTimers(ctx, bucket, token, info.State.LastSeq, func(m wire.Revision) {
-		if timer, isUsers := timerOf(wire.SubjectKey(bucket, m.Key), m.Value); isUsers {
+		switch timer := timerOf(wire.SubjectKey(bucket, m.Key), m.Value); {
+		case strings.HasPrefix(timer.Timer, "_"): // one of Muster's own
+		case len(m.Value) == 0:
+			found.remove(timer)
+		default:
 			found.add(timer)
 		}
 	})
 	return wire.FunctionTimers{Function: function, Waiting: found.count, Complete: complete, Timers: found.timers}, err
 }
 
-// scanTimers visits the timers of the keys that token matches, up to the revision last. A timer has
-// only one revision at a time, so none is visited twice. scanTimers gives up before ctx ends.
+// scanTimers visits the timers of the keys that token matches, up to the revision last. Muster keeps
+// only one revision of a timer, so none is visited twice. scanTimers gives up before ctx ends.
 func (r *registry) scanTimers(ctx context.Context, bucket, token string, last uint64, visit func(wire.Revision)) (complete bool, err error) {
 	stream, filter := wire.BucketStream(bucket), wire.KeySubject(bucket, custom.TimerPrefix+token+".*")
 	deadline, hasDeadline := ctx.Deadline()
@@ -84,22 +88,19 @@ func (r *registry) scanTimers(ctx context.Context, bucket, token string, last ui
 	return true, nil
 }
 
-// timerOf decodes the value of a timer's key. isUsers is false for a removed timer, and for one of Muster's own.
-func timerOf(bucketKey string, value []byte) (t wire.FunctionTimer, isUsers bool) {
+// timerOf decodes the value of a timer's key.
+func timerOf(bucketKey string, value []byte) (t wire.FunctionTimer) {
 	token, name, _ := strings.Cut(strings.TrimPrefix(bucketKey, custom.TimerPrefix), ".")
-	if len(value) == 0 || strings.HasPrefix(name, "_") {
-		return t, false
-	}
 	var stored struct {
 		Due time.Time `json:"due"`
 		Op  string    `json:"op"`
 	}
-	if t.Key, t.Timer = keyOf(token), keyOf(name); json.Unmarshal(value, &stored) != nil {
+	if t.Key, t.Timer = keyOf(token), label(name); json.Unmarshal(value, &stored) != nil {
 		t.Error = wire.CorruptRecord
 	} else {
 		t.Due, t.Op = stored.Due, label(stored.Op)
 	}
-	return t, true
+	return t
 }
 
 // addTicks adds the next tick of each schedule for key, or for any key if key is "".
@@ -132,6 +133,13 @@ func (r *registry) addTicks(ctx context.Context, function, key string, found *so
 type soonest struct {
 	limit, count int
 	timers       []wire.FunctionTimer
+}
+
+// remove drops a timer that was deleted by hand, which leaves its earlier revision in the bucket.
+func (s *soonest) remove(t wire.FunctionTimer) {
+	if i := slices.IndexFunc(s.timers, func(o wire.FunctionTimer) bool { return o.Key == t.Key && o.Timer == t.Timer }); i >= 0 {
+		s.timers, s.count = slices.Delete(s.timers, i, i+1), s.count-1
+	}
 }
 
 func (s *soonest) add(t wire.FunctionTimer) {

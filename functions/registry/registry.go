@@ -8,7 +8,8 @@
 //   - A custom function reads the events that it reacts to from the registry.
 //   - A replica that has many timers to load gets their due times from the registry.
 //
-// The registry also lists, shows, replays and discards the dead letters of all functions for operators.
+// The registry also shows each function's status, history and timers. For operators, it lists, shows,
+// replays and discards the dead letters of all functions.
 //
 // While no replica of the registry runs, custom functions keep serving requests, but their reactions
 // wait, their timers load slowly, and a new function cannot start.
@@ -54,7 +55,8 @@ func New(deps Deps) runtime.Function {
 	return runtime.Function{
 		Name: wire.Registry, Version: "1.0.0", Description: "keeps track of your own functions", Added: true, Provisions: true, Replays: true,
 		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}},
-		Glance:  &spec.StatusSection{Title: "functions", More: listCommand, Ops: []string{"list"}, Optional: true, Look: summarize},
+		Keys:    []runtime.Key{definitionKeys},
+		Glance:  &spec.StatusSection{Title: "functions", More: listCommand, Ops: []string{"list", "status", "history", "timers"}, Optional: true, Look: summarize},
 		Ops: slices.Concat([]runtime.Op{
 			runtime.NewOp[wire.Page, wire.CustomFunctions](runtime.Op{
 				Name: "list", Description: "list the custom functions with their replicas and problems", Command: spec.Command{Lists: "function"},
@@ -110,8 +112,11 @@ func (r *registry) remove(ctx context.Context, req *runtime.Request[struct{}]) (
 		if len(e.live(r.now())) > 0 {
 			return store.Decision{}, wire.Errorf(wire.FunctionRunning, "function %s has reported within the last %v; stop all its replicas first", function, custom.ReportLifetime)
 		}
+		if err := r.removeDefinition(ctx, function); err != nil {
+			return store.Decision{}, err
+		}
 		// A replica that starts now finds its consumers missing, and has them created again.
-		return store.Decision{Removed: at.Revision != 0}, r.bus.DeleteConsumers(ctx, function)
+		return store.Decision{Removed: at.Revision != 0}, cmp.Or(r.bus.DeleteConsumers(ctx, function), r.releaseSubjects(ctx, function))
 	})
 	return wire.Unregistered{Function: function, Changed: result.Changed}, err
 }

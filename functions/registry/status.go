@@ -44,6 +44,7 @@ func (r *registry) statusOf(ctx context.Context, function string) (s wire.Custom
 		return s, err
 	}
 	s = stored.Doc.status(function, r.now())
+	s.Problems = append(r.sourceProblems(ctx, function), s.Problems...)
 	stream := wire.BucketStream(custom.Bucket(function))
 	switch info, err := r.bus.Account().Info(ctx, stream); {
 	case err != nil:
@@ -51,7 +52,6 @@ func (r *registry) statusOf(ctx context.Context, function string) (s wire.Custom
 	case info != nil: // the replicas report a missing bucket
 		addStorage(&s, info)
 	}
-	s.Problems = append(s.Problems, r.sourceProblems(ctx, function)...)
 	return s, nil
 }
 

@@ -108,11 +108,12 @@ var escapedKey = object{
 	"examples":    []string{wire.EscapeKey("10.0.0.7")},
 }
 
-// describeKey marks the parameter of op's channels as an escaped key, if it is one.
+// describeKey marks the last parameter of op's channels as an escaped key, if it is one.
 func (d *asyncDocument) describeKey(op *Op, channels ...string) {
 	for _, name := range channels {
-		if channel, exists := d.channels[name].(object); exists && op.TextKey {
-			channel["parameters"] = object{op.IDs[0]: escapedKey}
+		channel, _ := d.channels[name].(object)
+		if parameters, exists := channel["parameters"].(object); exists && op.TextKey {
+			parameters[op.IDs[len(op.IDs)-1]] = escapedKey
 		}
 	}
 }

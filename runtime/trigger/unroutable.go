@@ -139,7 +139,7 @@ func (t *Triggers) deadLetterUnroutable(ctx context.Context, s jetstream.Stream,
 		return nil
 	}
 	header, _ := nats.DecodeHeadersMsg(m.Header) // nil if the headers are missing or malformed
-	e := wire.Invalid("subject", "the subject must be %s, where the function is one of %s, or a custom function in muster registry list",
+	e := wire.Invalid("subject", "the subject must be %s, where the function is one of %s, or a custom function in muster function list",
 		wire.TriggerSubject("<function>", "<op>"), strings.Join(wire.Triggerable(), ", "))
 	// The delivery count is 0, because no consumer received the trigger.
 	letter := newDeadLetter(&nats.Msg{Subject: subject, Header: header, Data: m.Data}, e, 0, m.Seq, m.Time, t.link.NC.MaxPayload())
