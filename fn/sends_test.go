@@ -2,6 +2,7 @@ package fn_test
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"strings"
 	"sync"
@@ -230,6 +231,19 @@ func TestEffectThatTimesOutStaysInStatus(t *testing.T) {
 			if time.Sleep(10 * time.Second); len(w.status("count").Problems) == 0 {
 				t.Fatal("the function looks healthy")
 			}
+		}
+	})
+}
+
+// A released replica takes an outbox entry with an escaped key to be unreadable.
+func TestReplayOfAnUnreadableEntrySendsItsMessages(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		start(w, newCounter("count", nil))
+		entry := `[{"id":"a-1","queue":"count","op":"add","keys":["a=2Eb"],"body":{"by":3},"created":"2020-01-01T00:00:00Z"}]`
+		for _, id := range []string{"first", "repeat"} {
+			trigger(t, w.nc, "count_jobs.unreadable_entry.for.7", id, `{"value":"`+base64.StdEncoding.EncodeToString([]byte(entry))+`"}`)
+			time.Sleep(2 * time.Second)
+			w.expect(`{"value":3}`, "count.view.a=2Eb", "")
 		}
 	})
 }
