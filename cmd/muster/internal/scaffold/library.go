@@ -12,7 +12,7 @@ var libraryModules = strings.Fields(`
 	github.com/cespare/xxhash/v2 github.com/cloudevents/sdk-go/v2 github.com/go-json-experiment/json
 	github.com/invopop/jsonschema github.com/json-iterator/go github.com/klauspost/compress
 	github.com/modern-go/concurrent github.com/modern-go/reflect2 github.com/munnerz/goautoneg
-	github.com/nats-io/nats.go github.com/nats-io/nkeys github.com/nats-io/nuid
+	github.com/nats-io/nats.go github.com/nats-io/nkeys github.com/nats-io/nuid github.com/netresearch/go-cron
 	github.com/pb33f/ordered-map/v2 github.com/prometheus/client_golang
 	github.com/prometheus/client_model github.com/prometheus/common github.com/prometheus/procfs
 	github.com/synadia-io/orbit.go/jetstreamext
