@@ -24,6 +24,7 @@ import (
 //go:embed internal/ctxtime/*[^t].go
 //go:embed internal/custom/*[^t].go
 //go:embed internal/dial/*[^t].go
+//go:embed internal/exact/exact.go
 //go:embed internal/fleet/*[^t].go
 //go:embed internal/gctune/*[^t].go
 //go:embed internal/health/*[^t].go internal/health/*[^s]t.go
@@ -34,6 +35,7 @@ import (
 //go:embed internal/resend/*[^t].go
 //go:embed internal/reserve/*[^t].go
 //go:embed internal/scan/*[^t].go
+//go:embed internal/schema/*[^t].go
 //go:embed internal/steer/*[^t].go
 //go:embed internal/textfile/*[^t].go
 //go:embed internal/written/*[^t].go
