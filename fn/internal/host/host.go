@@ -9,6 +9,7 @@
 //	_schedule.<id>       the next tick of a schedule (schedules.go)
 //	_out.<id>            the sends and effects of one request, until they are published (outbox.go)
 //	_timer.<key>.<name>  a timer (timers.go)
+//	_source.<subject>    when a subscription's latest batch was first relayed (sources.go)
 //	_cursor.<kind>       how far a reaction has read its events (reactions.go)
 //
 // The preferred writer does the background work. That is only an optimization: any number of
