@@ -78,10 +78,10 @@ func PrivateSubjects(function string) []string {
 }
 
 // AwaitedSends returns the subjects on which a function has the registry make the sends whose replies
-// it awaits: those to itself, and the granted ones.
+// it awaits. It makes those to itself directly.
 func (g Grants) AwaitedSends(function string) (all []string) {
-	for _, target := range append([]string{function + ".*"}, g.Sends...) {
-		all = append(all, wire.Subject(wire.Registry, "send", function, target))
+	for _, target := range g.Sends {
+		all = append(all, wire.Subject(wire.Registry, OpSend, function, target))
 	}
 	return all
 }
