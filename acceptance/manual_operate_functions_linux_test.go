@@ -9,7 +9,7 @@ import (
 )
 
 // functionFigures matches the versions, sizes and revisions that differ from run to run.
-var functionFigures = regexp.MustCompile(`\+program\.\w+|[\d.]+ K?i?B of [\d.]+ \w+|  \d+  `)
+var functionFigures = regexp.MustCompile(`\+\w{12}|[\d.]+ K?i?B of [\d.]+ \w+|  \d+  `)
 
 // TestOperateFunctionsPage runs the commands of docs/operate-functions.md as an operator, and checks
 // what other roles may do.
