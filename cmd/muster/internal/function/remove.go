@@ -153,7 +153,7 @@ func (e eraser) verify(ctx context.Context, want stopped) error {
 	isSame := func(a, b *jetstream.StreamInfo) bool {
 		return a.Config.Name == b.Config.Name && a.Created.Equal(b.Created)
 	}
-	if err == nil && !(now.lastSeen.Equal(want.lastSeen) && slices.EqualFunc(now.streams, want.streams, isSame)) {
+	if err == nil && (!now.lastSeen.Equal(want.lastSeen) || !slices.EqualFunc(now.streams, want.streams, isSame)) {
 		return cli.Exit(cli.Conflict, fmt.Errorf("the function %s has changed in the meantime; no data was deleted", e.function))
 	}
 	return err
