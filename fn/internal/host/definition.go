@@ -14,9 +14,6 @@ import (
 	"muster/wire"
 )
 
-// refusedPause is the time between attempts that only an operator can make succeed.
-const refusedPause = 5 * time.Minute
-
 var errNotPermitted = errors.New("the function's NATS user is from an earlier release; run muster perms again")
 
 // publishDefinition keeps the function's schemas stored in the registry, for the HTTP ingress. The
@@ -38,7 +35,6 @@ func (h *host) publishDefinition(ctx context.Context, f spec.Function) {
 			request.Starting, failures, logged = false, 0, ""
 		case errors.Is(err, errNotPermitted):
 			h.log.Debug("the ingress lacks this function's schemas", "cause", err)
-			pause = refusedPause
 		default:
 			pause, failures = backoff.After(failures, 100*time.Millisecond, pause), failures+1
 			if e, isReply := errors.AsType[*wire.Error](err); isReply && pause >= custom.DefineInterval && e.Message != logged {
@@ -53,15 +49,11 @@ func (h *host) publishDefinition(ctx context.Context, f spec.Function) {
 }
 
 func (h *host) define(ctx context.Context, request custom.Define) error {
-	ctx, deny := context.WithCancelCause(ctx)
-	defer deny(nil)
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	subject := custom.ServiceSubject("define", h.def.Name)
-	defer h.bus.Account().Link().ExpectDenied(subject, func() { deny(errNotPermitted) })()
-	err := h.bus.Ask(ctx, subject, request, nil)
-	if cause := context.Cause(ctx); errors.Is(cause, errNotPermitted) {
-		return cause
+	if request.Starting && !h.bus.Account().Permits(ctx, subject) { // the server would log each violation
+		return errNotPermitted
 	}
-	return err
+	return h.bus.Ask(ctx, subject, request, nil)
 }
