@@ -38,6 +38,9 @@ func APIMessageDelete(stream string) string { return jetStreamAPI + "STREAM.MSG.
 // APIPurge returns the JetStream API subject that removes messages from a stream.
 func APIPurge(stream string) string { return jetStreamAPI + "STREAM.PURGE." + stream }
 
+// APIStreamUpdate returns the subject that changes a stream's configuration.
+func APIStreamUpdate(stream string) string { return jetStreamAPI + "STREAM.UPDATE." + stream }
+
 // APIDirectGet returns the JetStream API subject that reads a message from any server that has a
 // copy of the stream. The result may be out of date.
 func APIDirectGet(stream string) string { return jetStreamAPI + "DIRECT.GET." + stream }

@@ -68,7 +68,7 @@ func (g *grants) addProvisioning() {
 	const stream = wire.StreamTriggers
 	g.publish(
 		wire.APIStreamInfo("*"), wire.APIStreamCreate("*"), wire.APIMessageGet("*"),
-		wire.APIStreamUpdate("*"), wire.APIPurge("*"), wire.APIStreamDelete("*"), wire.APIInfo,
+		wire.APIStreamUpdate("*"), wire.APIInfo,
 		wire.APIConsumerCreate(stream, "*", wire.TriggersOf("*")), wire.APIConsumerDelete(stream, "*"), anyTriggerConsumerInfo,
 		wire.APIConsumerCreate("*", "*", wire.KeySubject("*", custom.TimerKeys)), wire.APIConsumerNext("*", "*"),
 		// The registry acknowledges no timer. Without this grant, allow_responses makes the server track

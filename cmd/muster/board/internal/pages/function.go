@@ -99,23 +99,22 @@ func loadTimers(ctx context.Context, src Source, function string, bucketBytes in
 	return s
 }
 
+// loadRecordChanges leaves out the records, which hold an application's data, because the board has no login.
 func loadRecordChanges(ctx context.Context, src Source, function string) Section {
-	s := Section{Title: "recent changes", Columns: []string{"when", "key", "who", "record"}, Empty: "No changes are stored."}
+	s := Section{Title: "recent changes", Columns: []string{"when", "key", "who", "change"}, Empty: "No changes are stored."}
 	var history wire.FunctionHistory
 	if err := src.Call(ctx, wire.Registry, "history", wire.FunctionHistoryQuery{Limit: maxChanges}, &history, function); !hasCode(err, wire.RecordNotFound) {
 		s.err = err
 	}
 	for _, c := range history.Changes {
-		record := code(string(c.Record))
+		change := "stored"
 		if c.Deleted {
-			record = text("deleted")
-		} else if c.Error != "" {
-			record = textf("the record cannot be shown (%s)", c.Error)
+			change = "deleted"
 		}
-		s.addRow(ago(c.Time), text(c.Key), text(c.By), record)
+		s.addRow(ago(c.Time), text(c.Key), text(c.By), text(change))
 	}
-	if history.Next != 0 {
-		s.Footer = slices.Concat(text("Older changes:"), code("muster function history "+function))
+	if len(history.Changes) > 0 {
+		s.Footer = slices.Concat(text("The records, and older changes:"), code("muster function history "+function))
 	}
 	return s
 }
