@@ -1,10 +1,14 @@
 package acceptance
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/custom"
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -15,6 +19,18 @@ func actAsCustomFunction(t *testing.T, nc *nats.Conn) {
 	mustRequest(t, nc, "muster.registry.report.demo", `{"replica":"r1","version":"1.0.0","new":true,"stopped":true}`).mustSucceed(t)
 	mustRequest(t, nc, "muster.registry.events.demo.rack", `{"after":{}}`).mustSucceed(t)
 	mustRequest(t, nc, "muster.registry.events.demo.demo", `{"timers_after":0}`).mustSucceed(t)
+	mustRequest(t, nc, "muster.registry.define.demo", `{"schemas":{"function":"demo"}}`).mustSucceed(t)
+	for _, fn := range builtin.Values() { // each op that takes sends must reply, here to a malformed body
+		for _, op := range fn.Ops {
+			if keys := slices.Repeat([]string{`"x"`}, len(op.IDs)); op.Triggerable() && len(keys) >= 1 && len(keys) <= 2 {
+				send := `{"id":"1","keys":[` + strings.Join(keys, ",") + `],"body":"W10=","expires":"x"}`
+				reply, err := nc.Request(custom.SendSubject("demo", fn.Name, op.Name), []byte(send), startLimit)
+				if err != nil || !strings.Contains(string(reply.Data), "JSON object") {
+					t.Fatalf("an awaited send to %s.%s: %v, %v", fn.Name, op.Name, reply, err)
+				}
+			}
+		}
+	}
 }
 
 // useRegistry lists, inspects and removes the function of actAsCustomFunction.
@@ -27,6 +43,7 @@ func useRegistry(t *testing.T, operator, reader *nats.Conn) {
 	mustRequest(t, reader, "muster.registry.status.demo", "").mustDecode(t, &wire.FunctionStatus{})
 	mustRequest(t, reader, "muster.registry.history.demo", "").mustDecode(t, &wire.FunctionHistory{})
 	mustRequest(t, reader, "muster.registry.timers.demo", "").mustDecode(t, &wire.FunctionTimers{})
+	mustRequest(t, operator, "muster.registry.quota.demo", `{"bytes":2000000}`).mustDecode(t, &wire.Quota{})
 	mustRequest(t, operator, "muster.registry.remove.demo", "", "Muster-Request-Id", "once").mustSucceed(t)
 }
 

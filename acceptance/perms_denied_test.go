@@ -134,7 +134,8 @@ func TestPerms_RolesAreIsolated(t *testing.T) {
 		s.connectRestricted(t, "dead.dead").checkDenied(everything(without(privateSubjects, "muster.trigger.secret.set.db"), requests, []string{"$JS.API.STREAM.MSG.DELETE.MUSTER_EVENTS"}), privateSubscriptions)
 		s.connectRestricted(t, "function.all").checkDenied([]string{
 			"$JS.API.STREAM.DELETE.KV_muster_wanted", "$JS.API.STREAM.UPDATE.KV_muster_wanted", "$JS.API.STREAM.PURGE.KV_muster_wanted",
-			"$KV.muster_sleds.P.one", "muster.sled.P.one.prepare", "muster.sled.P.one.share", "muster.declare.set.h1.a",
+			"$KV.muster_sleds.P.one", "muster.sled.P.one.prepare", "muster.sled.P.one.share",
+			"muster.secret.fetch.h1.db.v", "muster.secret.set.db", "muster.event.hive.h1",
 		}, []string{">", "_INBOX.>", "_INBOX.operator.operator.>", "muster.sled.P.one.prepare sled", "muster.declare.set.>"})
 
 		if d := mustRequest(t, root, "muster.declare.view.h1", "").mustSucceed(t); d.Revision != 1 {

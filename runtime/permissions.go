@@ -3,6 +3,7 @@ package runtime
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/go-json-experiment/json"
@@ -58,6 +59,8 @@ func missingPermissions(u *server.User, need Permissions) []string {
 	for _, s := range need.Publish {
 		switch {
 		case p.Publish.Covers(s):
+		// These wildcards are for custom functions, so a user may have exceptions to them.
+		case (s == wire.APIStreamUpdate("*") || s == wire.Subject("*", "*", "*")) && slices.Contains(p.Publish.Allow, s):
 		case strings.HasPrefix(s, wire.APIStreamCreate("")):
 			// The permission to create streams is optional, because another process may have
 			// created the buckets. A bucket that is missing and cannot be created fails its own

@@ -75,8 +75,7 @@ func (g *grants) addProvisioning() {
 		// the reply subject of each one, at a cost that is quadratic in their number.
 		wire.AckSubjects("*", "*"),
 	)
-	// The registry makes the sends whose replies a function awaits. Package role adds the ops of the
-	// built-in functions.
-	g.publish(wire.Subject("*", "*", "*"))
+	// The registry makes the sends whose replies a function awaits. It could trigger those ops anyway.
+	g.publish(wire.Subject("*", "*", "*"), wire.Subject(wire.Declare, "*", "*", "*"), wire.Subject(wire.Resolve, "*", "*", "*"))
 	g.subscribe(custom.RegistryReplies + ".>")
 }

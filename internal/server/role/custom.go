@@ -8,6 +8,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/server/builtin"
+	"muster/runtime"
 	"muster/wire"
 )
 
@@ -90,14 +91,12 @@ func privateOps() []string {
 	)
 }
 
-// awaitedSends returns the requests that the registry may send to built-in functions for custom ones.
-func awaitedSends() (all []string) {
-	for _, f := range builtin.Values() {
-		for _, op := range f.Ops {
-			if op.Triggerable() {
-				all = append(all, wire.RequestSubjects(f.Name, op.Name, len(op.IDs)))
-			}
-		}
+// registryExceptions returns what the registry's wildcards for custom functions match, and must not
+// reach: the settings of the built-in streams, secrets, and the subjects of events.
+func registryExceptions() []string {
+	all := []string{wire.EventSubject("*", "*"), wire.Subject(wire.Secret, "*", "*")}
+	for _, stream := range runtime.Topology(builtin.Values(), 1) {
+		all = append(all, wire.APIStreamUpdate(stream.Name))
 	}
 	return all
 }
