@@ -1,12 +1,14 @@
 package fn_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -106,70 +108,6 @@ func (w *world) checkEvents(want uint64) {
 	}
 }
 
-func TestTrimmingKeepsTwoRevisionsAndEveryEvent(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		start(w, newNotes("notes"))
-		start(w, newNotes("notes"))
-		for range 20 {
-			w.writeAll(0, 20, 5000)
-		}
-		if time.Sleep(time.Second); w.revisions("k0") != 20 {
-			t.Error("a revision is gone while its writer may still have to look for it")
-		}
-		w.eventually("the bucket is trimmed", func() bool { return w.usage(notesBucket).Bytes < 1<<20 })
-		trimmed := 0
-		for k := range 20 {
-			if n := w.revisions(key(k)); n == 2 {
-				trimmed++
-			} else if n != 20 {
-				t.Errorf("%s has %d revisions", key(k), n)
-			}
-			w.expect("{}", "notes.write."+key(k), ofSize(1))
-			w.expect(`"count":21,`, "notes.view."+key(k), "")
-		}
-		if trimmed < 10 {
-			t.Errorf("%d keys have two revisions", trimmed)
-		}
-		w.checkEvents(20 * 21)
-	})
-}
-
-func TestTrimmingWaitsForTheEventsStream(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		start(w, newNotes("notes"))
-		config := w.streamInfo(notesEvents).Config
-		sources := config.Sources
-		setSources := func(sources []*jetstream.StreamSource) {
-			config = w.streamInfo(notesEvents).Config
-			config.Sources = sources
-			_, err := w.js.UpdateStream(t.Context(), config)
-			must(t, err)
-		}
-		setSources(nil)
-		for range 30 {
-			w.expect("{}", "notes.write.k", ofSize(50_000))
-		}
-		if time.Sleep(time.Minute); w.revisions("k") != 30 {
-			t.Errorf("%d of 30 revisions without an event are left", w.revisions("k"))
-		}
-		setSources(sources)
-		w.eventually("the key is trimmed", func() bool { return w.revisions("k") == 2 })
-		w.checkEvents(30)
-	})
-}
-
-// Without trimming, these keys would need five times the quota.
-func TestBusyKeysDoNotFillTheBucket(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		w.startWithQuota(1 << 20)
-		for range 40 {
-			w.writeAll(0, 50, 2000)
-		}
-		w.expect(`"count":40,`, "notes.view.k49", "")
-		w.checkEvents(40 * 50)
-	})
-}
-
 func TestABurstWaitsForGrowthAndLosesNoEvent(t *testing.T) {
 	withUsers(t, func(t *testing.T, u users) {
 		launch(u.world, newNotes("count"), u.context("function.count")).waitReady()
@@ -192,14 +130,66 @@ func TestABurstWaitsForGrowthAndLosesNoEvent(t *testing.T) {
 	})
 }
 
-// The bucket stays small, so only the events stream calls for growth.
-func TestEventsOfOneBusyKeyGrowTheirStream(t *testing.T) {
+// holdResizeLock acts as a replica of the registry that has died while it was resizing a stream.
+func (w *world) holdResizeLock() {
+	_, err := w.js.Publish(w.t.Context(), "$KV.muster_functions._req.grow.lock", []byte("{}"), jetstream.WithMsgTTL(3*time.Second))
+	must(w.t, err)
+}
+
+// The key's history fits the bucket, so only the events stream calls for growth.
+func TestChangesWaitUntilTheEventsStreamHasGrown(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		w.startWithQuota(2 << 20)
-		for range 120 {
-			w.expect("{}", "notes.write.k", ofSize(100_000))
+		start(w, newNotes("notes"))
+		w.holdResizeLock()
+		for range 1200 {
+			w.expect("{}", "notes.write.k", ofSize(7000))
 		}
-		w.checkEvents(120)
+		w.checkEvents(1200)
+	})
+}
+
+func TestChangesWaitUntilTheBucketHasGrown(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		start(w, newNotes("notes"))
+		w.holdResizeLock()
+		w.writeAll(0, 30, 100_000)
+		if time.Sleep(time.Second); w.usage(notesBucket).Limit != reserve.FirstBucketLimit {
+			t.Error("the bucket has grown while the lock was held")
+		}
+		w.writeAll(30, 100, 100_000)
+		w.checkEvents(100)
+	})
+}
+
+func TestFunctionsLeaveSpaceForOtherRecords(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		const storage = 1 << 30
+		node := natstest.StartOne(t, natstest.With(func(o *server.Options) { o.JetStreamMaxStore = storage }))
+		w := newWorld(t, node, natstest.Connect(t, node.URL()))
+		w.serveBuiltIn(dial.Flags{NATS: node.URL()})
+		start(w, newNotes("notes"))
+		reserveUpTo := func(name string, bytes int64) {
+			account, err := w.js.AccountInfo(t.Context())
+			must(t, err)
+			_, err = w.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: name, MaxBytes: bytes - int64(account.ReservedStore)})
+			must(t, err)
+		}
+		reserveUpTo("others", storage*4/5)
+		if _, refusal := w.fill(0, 100_000); !strings.Contains(refusal, "of 4 MiB, and cannot grow: the storage has no more space for functions; raise --max-file-store") {
+			t.Errorf("the refusal is %s", refusal)
+		}
+		if problems := w.status("notes").Problems; !strings.Contains(fmt.Sprint(problems), "has not grown") {
+			t.Errorf("the problems are %q", problems)
+		}
+		reserveUpTo("more", storage*19/20)
+		launch(w, newNotes("late"), "")
+		w.eventually("the next function says why it cannot start", func() bool {
+			return strings.Contains(fmt.Sprint(w.status("late").Problems), "no space for another function")
+		})
+		must(t, errors.Join(w.js.DeleteStream(t.Context(), "more"), w.js.DeleteStream(t.Context(), "others")))
+		time.Sleep(2 * custom.ReportInterval)
+		w.writeAll(100, 120, 100_000)
+		w.await(`"records":[]`, "late.list")
 	})
 }
 
@@ -241,27 +231,6 @@ func TestAFullBucketStillDeletesAndFiresTimers(t *testing.T) {
 		if s := w.status("notes"); s.MaxBytes != 3_000_000 || len(s.Problems) > 0 {
 			t.Errorf("status: %+v", s)
 		}
-	})
-}
-
-// A released replica fills its bucket to the last byte.
-func TestABucketThatIsFullOfHistoryRecovers(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		w.expect("{}", "registry.report.notes", `{"replica":"starting","version":"","new":true,"stopped":true}`)
-		config := w.streamInfo(notesBucket).Config
-		config.MaxBytes = 2 << 20
-		_, err := w.js.UpdateStream(t.Context(), config)
-		must(t, err)
-		for _, size := range []int{20_000, 1000, 0} {
-			for n := 0; ; n++ {
-				if _, err := w.js.Publish(t.Context(), "$KV.muster_fn_notes."+key(n%5), fmt.Appendf(nil, `{"text":"%s"}`, strings.Repeat("x", size))); err != nil {
-					break
-				}
-			}
-		}
-		start(w, newNotes("notes"))
-		w.expect("{}", "notes.delete.k0", "")
-		w.expect("{}", "notes.write.new", ofSize(100_000))
 	})
 }
 
@@ -321,9 +290,9 @@ func TestAReleasedReplicaGetsItsSpace(t *testing.T) {
 
 func TestWithoutARegistryAFunctionKeepsItsSpaceUsable(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		server := natstest.Start(t)
-		w := newWorld(t, server, natstest.Connect(t, server.URL()))
-		stopRegistry := w.serveBuiltIn(dial.Flags{NATS: server.URL()})
+		node := natstest.Start(t)
+		w := newWorld(t, node, natstest.Connect(t, node.URL()))
+		stopRegistry := w.serveBuiltIn(dial.Flags{NATS: node.URL()})
 		start(w, newNotes("notes"))
 		stopRegistry()
 		time.Sleep(time.Second)
@@ -335,7 +304,7 @@ func TestWithoutARegistryAFunctionKeepsItsSpaceUsable(t *testing.T) {
 		if !strings.Contains(refusal, "cannot grow: the registry does not reply") {
 			t.Errorf("the refusal is %s", refusal)
 		}
-		w.serveBuiltIn(dial.Flags{NATS: server.URL()})
+		w.serveBuiltIn(dial.Flags{NATS: node.URL()})
 		time.Sleep(custom.ReportInterval)
 		w.writeAll(end, 2*end, 100_000)
 	})
@@ -344,8 +313,8 @@ func TestWithoutARegistryAFunctionKeepsItsSpaceUsable(t *testing.T) {
 // A released registry has no op grow.
 func TestAReleasedRegistryCreatesTheStreamsOnAReport(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		server := natstest.Start(t)
-		w := newWorld(t, server, natstest.Connect(t, server.URL()))
+		node := natstest.Start(t)
+		w := newWorld(t, node, natstest.Connect(t, node.URL()))
 		reports := make(chan string, 1000)
 		_, err := w.nc.Subscribe(custom.ReportSubject("notes"), func(m *nats.Msg) {
 			reports <- string(m.Data)

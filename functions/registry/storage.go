@@ -76,7 +76,7 @@ func (r *registry) mayResize(ctx context.Context, function string) bool {
 
 const (
 	mayNotResize = "the registry's NATS user may not update streams; run muster perms again, and reload the servers"
-	noFreeSpace  = "the storage has no more space for functions; raise --max-file-store, or remove a function"
+	noFreeSpace  = "the storage has no more space for functions; raise --max-file-store, or remove a function with its data"
 )
 
 func bucketStream(function string) string { return wire.BucketStream(custom.Bucket(function)) }
@@ -257,6 +257,6 @@ func addStorage(s *wire.CustomFunction, bucket *runtime.StreamInfo) {
 		s.Problems = append(s.Problems, fmt.Sprintf("its bucket is %d%% full, and new data is refused at %d%%; delete records, or raise its quota: %s",
 			int(100*q.Share()), reserve.AddPercent, custom.QuotaCommand(s.Function)))
 	} else if (health.Quota{Used: u.Bytes, Limit: u.Limit}).NearlyFull() {
-		s.Problems = append(s.Problems, "its bucket is nearly full at "+health.FormatBytes(u.Limit)+", and has not grown; if that lasts, raise --max-file-store, or remove a function")
+		s.Problems = append(s.Problems, "its bucket is nearly full at "+health.FormatBytes(u.Limit)+", and has not grown; if that lasts, raise --max-file-store, or remove a function with its data")
 	}
 }

@@ -88,7 +88,7 @@ func (a *Account) createSmall(ctx context.Context, config jetstream.StreamConfig
 	if custom.IsEventStream(config.Name) {
 		first = reserve.FirstEventsLimit
 	} else if storage > 0 && !reserve.Admits(storage, reserved) {
-		return nil, wire.Errorf(wire.Unavailable, "there is no space for another function: streams have reserved %s of %s; raise --max-file-store, or remove a function",
+		return nil, wire.Errorf(wire.Unavailable, "there is no space for another function: streams have reserved %s of %s; raise --max-file-store, or remove a function with its data",
 			health.FormatBytes(reserved), health.FormatBytes(storage)).With("reason", wire.JetStreamUnavailable)
 	}
 	config.MaxBytes = min(first, quota)
