@@ -38,7 +38,7 @@ type effort struct {
 	minRevisions uint64        // keys with fewer are left alone
 	busyKeys     bool          // keys that have changed within trimAge are trimmed too
 	deletedKeys  bool          // a deleted key keeps only its tombstone
-	rest         time.Duration // after each purge, as a multiple of its duration
+	rest         int64         // after each purge, as a multiple of its duration
 	interval     time.Duration // between two passes
 }
 
@@ -61,8 +61,10 @@ func (e effort) trimBound(last wire.Revision, settled uint64) uint64 {
 	switch previous, _ := strconv.ParseUint(last.First(wire.HeaderCEPrevious), 10, 64); {
 	case last.Revision == 0, isBusy && !e.busyKeys:
 		return 0
-	case previous == 0 || previous > last.Revision, last.Marker && e.deletedKeys && !isBusy: // the first two were written by hand
+	case previous == 0 || previous > last.Revision: // it was written by hand
 		return min(last.Revision-1, settled)
+	case last.Marker && e.deletedKeys && !isBusy:
+		return last.Revision - 1
 	default:
 		return min(previous-1, settled)
 	}
@@ -115,6 +117,8 @@ func (t *trimmer) run(ctx context.Context) {
 		e := t.effort()
 		if e == (effort{}) {
 			continue
+		} else if e.rest == 0 { // changes may be waiting for space
+			t.bucket.LookTaken(false)
 		}
 		next := pass{t.settled(), t.horizon.era, e}
 		if next.settled == 0 || next == done || time.Since(listedAt) < max(e.interval, 10*listing) {
@@ -149,8 +153,6 @@ func (t *trimmer) settled() uint64 {
 	state, events := t.bucket.LastPoll(), t.bus.Account().Stream(bucket.EventStream())
 	if copied == math.MaxUint64 || state.Err != nil || events.Usable() != nil || !events.Followed(bucket).OK {
 		copied = 0
-	} else if copied < state.Last {
-		t.bucket.LookTaken(false)
 	}
 	return t.horizon.advance(min(copied, state.Last), [2]uint64{era, state.Past}, time.Now(), trimAge+4*t.bucket.Delay())
 }
@@ -188,7 +190,7 @@ func (t *trimmer) trimAll(ctx context.Context, keys []string, e effort) (isCompl
 		}
 		if err := t.trim(ctx, key, e); err != nil {
 			return false, err
-		} else if !ctxtime.Sleep(ctx, now.rest*min(time.Since(began), time.Second)) {
+		} else if !ctxtime.Sleep(ctx, time.Duration(now.rest)*min(time.Since(began), time.Second)) {
 			return false, nil
 		}
 	}
