@@ -103,7 +103,7 @@ func parseFields(words []string) (Schedule, error) {
 
 func parseCalendar(fields string) (calendar.Schedule, error) {
 	// With DowOrDom, either day field may match if both are restricted, as in POSIX.
-	return calendar.NewParser(calendar.Minute | calendar.Hour | calendar.Dom | calendar.Month | calendar.Dow | calendar.DowOrDom).Parse(fields)
+	return calendar.MustNewParser(calendar.Minute | calendar.Hour | calendar.Dom | calendar.Month | calendar.Dow | calendar.DowOrDom).Parse(fields)
 }
 
 // isWeekdayField reports whether a sixth word is meant as a field, and not as a zone.

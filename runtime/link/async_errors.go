@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/runtime/server"
 	"muster/wire"
 )
 
@@ -36,12 +37,9 @@ func (l *Link) onConnectError(_ *nats.Conn, err error) {
 	}
 }
 
-// These patterns extract the subject from a permission violation. NATS provides the subject only in
-// the error text.
-var (
-	deniedPublishPattern   = regexp.MustCompile(`Publish to "([^"]+)"`)
-	deniedSubscribePattern = regexp.MustCompile(`Subscription to "([^"]+)"`)
-)
+// deniedSubscribePattern extracts the subject from a permission violation. NATS provides the subject only
+// in the error text.
+var deniedSubscribePattern = regexp.MustCompile(`Subscription to "([^"]+)"`)
 
 // onAsyncError records permission violations and logs asynchronous errors. It does not log expected
 // denials (see [Link.ExpectDenied]), or a denied publish to a subject that was also denied within
@@ -57,8 +55,8 @@ func (l *Link) onAsyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
 		subject = sub.Subject
 	}
 	if errors.Is(err, nats.ErrPermissionViolation) {
-		if m := deniedPublishPattern.FindStringSubmatch(err.Error()); m != nil {
-			subject = m[1]
+		if denied := server.DeniedPublish(err); denied != "" {
+			subject = denied
 			if l.handleExpectedDenial(subject) {
 				return
 			}

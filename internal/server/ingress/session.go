@@ -131,9 +131,9 @@ func (s *session) onReply(m *nats.Msg) {
 }
 
 func (s *session) onError(_ *nats.Conn, _ *nats.Subscription, err error) {
+	denied := server.DeniedPublish(err)
 	s.fail(func(subject string) error {
-		// Only the text of the server's message names the subject.
-		if errors.Is(err, nats.ErrPermissionViolation) && strings.Contains(err.Error(), strconv.Quote(subject)) {
+		if subject == denied {
 			return refuse(forbidden, "the caller's NATS user may not publish to %s", subject)
 		}
 		return nil

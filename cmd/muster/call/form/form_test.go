@@ -39,7 +39,7 @@ var cases = []struct {
 	{0.0, "NaN", "!must be a number"},
 	{map[string]int{}, `10.0.0.7=1,a\.b=2`, `{"10.0.0.7":1,"a.b":2}`},
 	{map[string]*wire.Agent{}, `a\.org.state=up,b\.org=up`, `{"a.org":{"state":"up"},"b.org":{"state":"up"}}`},
-	{map[string]*wire.Agent{}, "a.org.state=up", `!write a dot within a key as \.`},
+	{map[string]*wire.Agent{}, "a.org.state=up", `!write \. for a dot within a key`},
 	{map[string]jsontext.Value{}, `a.b=1234567890123456789,c=01234,d="1",e=[1,2],f=@steps.yaml`, `{"a.b":1234567890123456789,"c":"01234","d":"1","e":[1,2],"f":[4,"9%"]}`},
 	{map[string]jsontext.Value{}, "a={b}", "!a is not valid JSON"},
 	{0, "null", "!must be a number"},

@@ -210,7 +210,7 @@ func (read Files) addFields(acc any, t reflect.Type, arg string) (_ any, err err
 		for i, path := range paths {
 			acc, err = read.setField(acc, t, path, values[i])
 			if e, ok := errors.AsType[unknownFieldError](err); ok && t.Kind() == reflect.Map && strings.Count(path, ".") > 1 {
-				return nil, fmt.Errorf(`unknown field %s; %s; write a dot within a key as \.`, payload.Printable(path), e.Error())
+				return nil, fmt.Errorf(`unknown field %s; %s; write \. for a dot within a key`, payload.Printable(path), e.Error())
 			} else if ok {
 				return nil, fmt.Errorf("unknown field %s; %s", payload.Printable(path), e.Error())
 			} else if err != nil {
