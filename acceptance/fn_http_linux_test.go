@@ -203,5 +203,6 @@ func testIngressOfServe(t *testing.T, binary string) {
 	expectHTTP(t, 202, "POST", url+"/limiter/take/10.0.0.7", "", "Prefer", "respond-async")
 	expectHTTP(t, 403, "GET", url+"/limiter/view/10.0.0.7", "")
 	c := &serverCluster{t: t}
+	c.refused(2, "--ingress-context", append(args, "--ingress", "127.0.0.1:0")...)
 	c.refused(2, "needs the functions registry and secret", append(args, "--ingress", "127.0.0.1:0", "declare")...)
 }

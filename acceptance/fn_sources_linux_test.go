@@ -85,6 +85,9 @@ func TestSources_GrantsRolesAndBackups(t *testing.T) {
 	publisher = c.connect(publisherFile)
 	c.pushAll(publisher, 3, 5)
 	startFunction(t, binary, "--context", user)
+	c.awaitPushes(c.connect(c.admin(0)), 5) // the two messages from the backup may have been applied since
+	c.asAdmin("dead", "replay", "1")
+	c.asAdmin("dead", "replay", "2")
 	c.awaitPushes(c.connect(c.admin(0)), 6)
 
 	for _, withdraw := range [][]string{{"user", "grant", "function:pushes"}, {"user", "revoke", "function:pushes"}} {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/server/builtin"
 	"muster/runtime/natstest"
 )
 
@@ -52,8 +53,12 @@ func TestSeriesAreBounded(t *testing.T) {
 			mustRequest(t, nc, fmt.Sprintf("muster.declare.view.user@hive-%d", i), "").mustFailWith(t, "InvalidRequest")
 		}
 		after := series(t, p)
-		if len(after) >= 1500 || len(after)-len(before) >= 50 {
-			t.Errorf("%d series, were %d at the start; must stay under 1500 and grow by under 50", len(after), len(before))
+		limit := 0
+		for _, fn := range builtin.Values() {
+			limit += seriesPerOp * (len(fn.Ops) + 1) // with the op schema
+		}
+		if len(after) >= limit || len(after)-len(before) >= 50 {
+			t.Errorf("%d series, were %d at the start; must stay under %d and grow by under 50", len(after), len(before), limit)
 		}
 		for name := range after {
 			if strings.Contains(name, "user") {
@@ -63,6 +68,9 @@ func TestSeriesAreBounded(t *testing.T) {
 		t.Logf("%d series, were %d", len(after), len(before))
 	})
 }
+
+// seriesPerOp includes each op's share of the series of its function and the process.
+const seriesPerOp = 17
 
 // series returns the values of /metrics, by name with labels.
 func series(t *testing.T, p *program) map[string]string {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"muster/fn"
+	"muster/fn/fntest"
 	"muster/wire"
 )
 
@@ -265,6 +266,9 @@ func TestABuildThatCannotReadTheRecordsIsUnhealthy(t *testing.T) {
 			_, err := w.js.Publish(t.Context(), "$KV.muster_fn_count."+key, []byte(value))
 			must(t, err)
 		}
+		for i := range 600 { // most of the bucket is no record
+			w.expect(`{"value":1}`, "count.add.k0", by(0), wire.HeaderRequestID, key(i))
+		}
 		r.stop()
 		r = start(w, newCounter("count", nil)) // corrupt records do not count
 		w.expect(`"CorruptRecord","message":"the record of typo cannot be decoded: it has a value in field value that is no int`, "count.view.typo", "")
@@ -316,4 +320,16 @@ func TestRecordsAreUpgradedOnReadAndNeverDowngraded(t *testing.T) {
 			return strings.Contains(strings.Join(w.status("count").Problems, ""), "each has version 2")
 		})
 	})
+}
+
+func TestARequestCannotSetTheVersion(t *testing.T) {
+	type open struct {
+		Fields map[string]int `json:",embed"`
+	}
+	f := fn.New[open]("open", "key")
+	fn.Change(f, "set", "", func(_ *fn.Call, r *open, in open) (none, error) { *r = in; return none{}, nil })
+	_, err := fntest.Call[none](fntest.New(t, f), "set", "k", map[string]int{"_muster_version": 9})
+	if err == nil || !strings.Contains(err.Error(), "cannot have the field _muster_version") {
+		t.Errorf("got %v", err)
+	}
 }

@@ -221,3 +221,45 @@ func TestWorkThatABuildDoesNotKnowWaitsForAnother(t *testing.T) {
 		}
 	})
 }
+
+func TestAnEffectThatMayHaveHappenedIsNoDefiniteFailure(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		var attempts atomic.Int32
+		f := withOutcomes("count", func(c *fn.Call, _ *counter, in add) error {
+			c.ReplyTo("done", "failed").Effect("work", in)
+			return nil
+		})
+		fn.EffectWithResult(f, "work", time.Hour, func(ctx context.Context, _, key string, _ add) (counter, error) {
+			if key == "large" {
+				return counter{Text: strings.Repeat("x", 300<<10)}, nil
+			} else if attempts.Add(1) > 1 {
+				return counter{Value: 5}, nil
+			}
+			<-ctx.Done() // SIGTERM
+			return counter{}, errTooHigh
+		})
+		r := start(w, f)
+		w.expect("{}", "count.do.stopped", by(1))
+		w.expect("{}", "count.do.large", by(1))
+		w.await(`"Internal true {by:1};"`, "count.view.large")
+		r.stop()
+		start(w, f)
+		w.await(`{"value":5}`, "count.view.stopped")
+	})
+}
+
+func TestAFailureLeavesStatusOnceAnotherReplicaHasSucceeded(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		failing := start(w, withEffect(time.Hour, func(context.Context, add) (sum, error) { return sum{}, errors.New("refused") }))
+		w.expect("{}", "count.do.k", by(1))
+		w.eventually("a problem", func() bool { return len(w.status("count").Problems) > 0 })
+		failing.proxy.Cut()
+		start(w, withEffect(time.Hour, func(context.Context, add) (sum, error) { return sum{1}, nil }))
+		w.await(`{"value":1}`, "count.view.k")
+		failing.proxy.Heal()
+		time.Sleep(time.Minute)
+		if s := w.status("count"); s.Replicas != 2 || len(s.Problems) > 0 {
+			t.Errorf("status: %+v", s)
+		}
+	})
+}

@@ -114,8 +114,9 @@ func TestSubscribe_BadMessageBlocksNoOther(t *testing.T) {
 			deliver(t, w.nc, m[0], m[1])
 			deliver(t, w.nc, "in.k", by(1))
 		}
+		deliver(t, w.nc, "in.>", by(7)) // JetStream stores a literal wildcard
 		w.awaitRelayed()
-		w.expectValues(map[string]int{"k": len(bad)})
+		w.expectValues(map[string]int{"k": len(bad), ">": 7})
 		if dead := w.deadLetters(); len(dead) != len(bad) {
 			t.Errorf("%d dead letters, want %d", len(dead), len(bad))
 		}
@@ -309,5 +310,18 @@ func TestCallerReachesOnlyPublicOps(t *testing.T) {
 			u.checkDenied(user, "muster.sled.view.serial.reset", "muster.hive.view.logs.a", "muster.registry.grow.count", "muster.registry.define.count",
 				custom.SendSubject("count", "declare", "set"))
 		}
+	})
+}
+
+func TestSubscribe_ResumesAfterARemovalWhileCutOff(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		r := start(w, subscriber("count", "in.*"))
+		time.Sleep(2 * time.Second)
+		r.proxy.Cut()
+		time.Sleep(12 * time.Second)
+		w.expect(`"changed":true`, "registry.remove.count", "")
+		r.proxy.Heal()
+		w.eventually("a message is stored", func() bool { _, err := offer(w.nc, "in.k", by(1)); return err == nil })
+		w.await(`"value":1}`, "count.view.k")
 	})
 }

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log/slog"
 	"strconv"
@@ -10,7 +11,6 @@ import (
 
 	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nuid"
 
 	"muster/internal/custom"
 	"muster/runtime/payload"
@@ -109,7 +109,7 @@ const maxReplyBuffer = 16 << 10
 func (requestResponder) fail(x *exchange, e *wire.Error) {
 	id := x.in.First(wire.HeaderRequestID) // the raw header, because parsing may have failed
 	if !wire.ValidRequestID(id) {
-		id = nuid.Next()
+		id = rand.Text() // a nuid would reveal the ids that this process uses next
 	}
 	data, encodeErr := json.Marshal(e.Body(id), json.Deterministic(true))
 	if encodeErr != nil {

@@ -182,6 +182,9 @@ func (r *Runner[R]) apply(op *core.Op, check func(*core.Op, []byte) error, in co
 		return nil, err
 	}
 	before := r.records[in.Key]
+	if r.def.Expired(r.changed[in.Key], r.Now) { // after an outage, a timer may come before the deletion
+		before = core.Record{}
+	}
 	out, err := op.Run(r.def, in, before, body)
 	if again, errAgain := op.Run(r.def, in, before, body); !reflect.DeepEqual(out, again) || (err == nil) != (errAgain == nil) {
 		r.t.Errorf("two runs of %s had different results; a handler may depend only on its Call, record and request", op.Name)

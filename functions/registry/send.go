@@ -2,12 +2,12 @@ package registry
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"slices"
 	"strconv"
 
 	"github.com/go-json-experiment/json/jsontext"
-	"github.com/nats-io/nuid"
 
 	"muster/internal/custom"
 	"muster/runtime"
@@ -43,8 +43,9 @@ func (r *registry) send(ctx context.Context, req *runtime.Request[wire.Raw]) (an
 	if req.Origin.Trace != "" {
 		header[wire.HeaderTraceparent] = []string{req.Origin.Trace}
 	}
+	// Every custom function may publish to the reply subject, so that must be unguessable.
 	var reply jsontext.Value
-	err := r.bus.Forward(ctx, wire.Subject(target, op, send.Keys...), custom.RegistryReplies+"."+nuid.Next(), header, send.Body, &reply)
+	err := r.bus.Forward(ctx, wire.Subject(target, op, send.Keys...), custom.RegistryReplies+"."+rand.Text(), header, send.Body, &reply)
 	if _, isReply := errors.AsType[*wire.Error](err); err != nil && !isReply {
 		return nil, wire.Errorf(wire.Unavailable, "%s.%s does not reply; check that the function runs and has that op", target, op).Because(err)
 	}

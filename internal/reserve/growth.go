@@ -1,6 +1,7 @@
 package reserve
 
 import (
+	"cmp"
 	"maps"
 	"strconv"
 
@@ -82,7 +83,7 @@ func (f Function) Wanted() Function {
 	if f.Bucket.Bytes > f.Bucket.Limit/2 {
 		f.Bucket = f.Bucket.raised(2 * f.Bucket.Limit)
 	}
-	if need := f.Events.Bytes + f.Bucket.Limit; need > f.Events.Limit {
+	if need := f.Events.Bytes + cmp.Or(f.Bucket.Limit, FirstBucketLimit); need > f.Events.Limit {
 		f.Events = f.Events.raised(need + need/2)
 	}
 	return f

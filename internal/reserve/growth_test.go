@@ -93,3 +93,10 @@ func TestWithin_GrowthLeavesAFifth(t *testing.T) {
 		}
 	})
 }
+
+func TestEventsGrowBesideABucketWithoutALimit(t *testing.T) {
+	unlimited := Function{Events: Usage{Bytes: 7 << 20, Limit: 8 << 20, Quota: 100 << 20}}
+	if got := unlimited.Wanted(); got.Events.Limit <= unlimited.Events.Limit || got.Bucket.Limit != 0 {
+		t.Errorf("got %+v", got)
+	}
+}

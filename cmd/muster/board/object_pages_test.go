@@ -32,7 +32,7 @@ func TestPages_ShowAndLinkTheirObjects(t *testing.T) {
 			"/racks/r1":       {"held up", `aria-label="shares stored" value="1" max="2"`, `aria-label="epoch committed" value="0"`},
 			"/services/api":   {"stale", "last known backends", "dns"},
 			"/functions":      {`href="./functions/shop"`, "unhealthy", "1 MiB of 1 GiB"},
-			"/functions/shop": {"<dd>17</dd>", "next tick", "And 2 more:", "<td>stored</td>", "!&#34;note&#34;", "muster function history shop"},
+			"/functions/shop": {"<dd>17</dd>", "next tick", "And 2 more:", "<div>stored</div>", "!&#34;note&#34;", "muster function history shop"},
 		} {
 			f.expect(path, http.StatusOK, append(texts, "</html>", `!="/`)...)
 		}

@@ -184,7 +184,7 @@ type Command struct {
 	BoardContext string   `placeholder:"NAME" help:"NATS context of a user with the role reader, with which the board connects. By default it uses this process's user."`
 
 	Ingress        cli.Address `placeholder:"ADDR" help:"Loopback address at which to serve custom functions over HTTP, without tokens (default: disabled)."`
-	IngressContext string      `placeholder:"NAME" help:"NATS context of the user that sends the ingress's requests, such as one with the role caller. By default it is this process's user."`
+	IngressContext string      `placeholder:"NAME" help:"NATS context of the user that sends the ingress's requests, such as one with the role caller. It is needed unless this process's user may do anything."`
 }
 
 // Daemon marks the command as one that runs until it is signalled. See [cli.Daemon].

@@ -52,7 +52,11 @@ func AddEffect[In, Out any](f *Function, name string, timeout time.Duration, han
 		if err != nil {
 			return nil, err
 		}
-		return encodeValue("the result", &out)
+		result, err := encodeValue("its result", &out)
+		if err != nil { // a status below 500 would say that the effect has not happened
+			return nil, wire.Errorf(wire.Internal, "the effect has succeeded, but %s", wire.AsError(err).Message).Because(err)
+		}
+		return result, nil
 	}}
 }
 

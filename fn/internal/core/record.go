@@ -144,6 +144,12 @@ func fieldType(t reflect.Type, name string) reflect.Type {
 	return nil
 }
 
+// hasVersion reports whether a JSON object has the version's field.
+func hasVersion(value []byte) bool {
+	var fields map[string]jsontext.Value
+	return bytes.Contains(value, []byte(versionField)) && json.Unmarshal(value, &fields) == nil && fields[versionField] != nil
+}
+
 // cutVersion separates a stored value from its version.
 func cutVersion(stored []byte) (version int, value []byte, err error) {
 	if !bytes.Contains(stored, []byte(versionField)) {

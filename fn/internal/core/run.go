@@ -102,6 +102,9 @@ func runHandler[R, In, Out any](c *Call, stored Record, body []byte, handler fun
 	if err != nil {
 		return out, err
 	}
+	if hasVersion(next) { // in a map of further fields, whose names may come from a request
+		return out, wire.Invalid(versionField, "a record cannot have the field %s, which is Muster's", versionField)
+	}
 	if !c.Exists {
 		if stored.known, err = encodeValue("the empty record", new(R)); err != nil {
 			return out, err

@@ -29,11 +29,8 @@ const (
 
 // await makes one attempt at an awaited effect or send.
 func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err error) {
-	a, limit := r.Body, time.Duration(0)
-	if effect := h.def.Effects[a.Op]; effect != nil && a.Function == "" {
-		limit = effect.Timeout
-	}
-	defer func() { h.problems.delivered(r.Origin.RequestID, a.Name(), r.Header, limit, err) }()
+	a := r.Body
+	defer func() { h.problems.delivered(r.Origin.Cause, a.Name(), r.Header, err) }()
 	done, err := store.Read(ctx, h.bucket, donePrefix+r.Origin.RequestID)
 	if err != nil || !done.Absent() {
 		return err
@@ -47,9 +44,10 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 		failure = wire.AsError(err)
 		expires, parseErr := time.Parse(time.RFC3339, wire.Revision{Header: r.Header}.First(wire.HeaderExpires))
 		isLast := parseErr == nil && time.Until(expires) < lastAttemptWithin
-		// A replica that has lost the job must not store a failure, because the next attempt may succeed.
-		if failure.Retryable() && !isLast || !store.Awaited(ctx) {
+		if failure.Retryable() && !isLast {
 			return failure
+		} else if !store.Awaited(ctx) { // the next attempt may succeed, so this one must not store a failure
+			return wire.Errorf(wire.Unavailable, "the replica has given up the attempt: %s", failure.Message)
 		}
 	}
 	in.Time = h.now()
@@ -72,7 +70,7 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 				return nil
 			}
 		}
-		h.problems.attempted(r.Origin.RequestID, "storing the outcome of "+a.Name(), err)
+		h.problems.attempted(r.Origin.Cause, "storing the outcome of "+a.Name(), err)
 		if !ctxtime.Sleep(ctx, backoff.After(failures, pollInterval, 2*time.Second)) || !store.Awaited(ctx) {
 			return wire.Errorf(wire.Unavailable, "its outcome could not be stored").Because(err)
 		}

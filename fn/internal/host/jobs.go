@@ -41,7 +41,7 @@ func (h *host) jobs() (all []spec.Op) {
 		effect := h.def.Effects[name]
 		all = addJob(all, name, effect.Check, func(ctx context.Context, r *spec.Request[anyBody]) error {
 			_, err := h.runEffect(ctx, effect, r.Origin.Cause, core.KeyOf(r.IDs[1]), r.Data)
-			h.problems.delivered(r.Origin.RequestID, "the effect "+name, r.Header, effect.Timeout, err)
+			h.problems.delivered(r.Origin.Cause, "the effect "+name, r.Header, err)
 			return err
 		})
 	}
@@ -49,7 +49,7 @@ func (h *host) jobs() (all []spec.Op) {
 	add := func(name, what string, run func(ctx context.Context, id, key string, body []byte) error) {
 		all = addJob(all, name, nil, func(ctx context.Context, r *spec.Request[anyBody]) error {
 			err := run(ctx, r.Origin.Cause, core.KeyOf(r.IDs[1]), r.Data)
-			h.problems.delivered(r.Origin.RequestID, what, r.Header, 0, err)
+			h.problems.delivered(r.Origin.RequestID, what, r.Header, err)
 			return err
 		})
 	}
@@ -89,9 +89,12 @@ func (h *host) resend(ctx context.Context, messages []core.Message) error {
 // delivered again after a reconnect, runEffect waits for that attempt instead.
 func (h *host) runEffect(ctx context.Context, effect *core.Effect, id, key string, body []byte) ([]byte, error) {
 	result, err, _ := h.effects.Do(id, func() (any, error) {
-		defer h.problems.ended(h.problems.began("the effect ", effect.Name, key, effect.Timeout))
+		defer h.problems.ended(h.problems.began(running{kind: "the effect ", name: effect.Name, key: key, id: id, limit: effect.Timeout}))
 		return effect.Run(ctx, id, key, body)
 	})
+	if err != nil && ctx.Err() != nil { // whatever the effect has made of that, it is no answer
+		err = wire.Errorf(wire.Unavailable, "the replica has stopped during the attempt: %s", wire.AsError(err).Message)
+	}
 	return result.([]byte), err
 }
 

@@ -3,6 +3,7 @@ package host
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"maps"
 	"reflect"
 	"slices"
@@ -10,7 +11,6 @@ import (
 	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
-	"github.com/nats-io/nuid"
 
 	"muster/fn/internal/core"
 	"muster/internal/parallel"
@@ -49,7 +49,8 @@ func (r encodedReply) AppendJSON(b []byte) []byte { return append(b, r...) }
 
 // serve runs a request or a trigger without blocking.
 func (h *host) serve(ctx context.Context, op *core.Op, r core.Request, respond func(any, error)) {
-	in := core.Input{Key: r.Key, ID: nuid.Next(), Hops: r.Origin.Hops, Caller: r.Caller, Trace: r.Origin.Trace}
+	// The id is random, because a caller who could guess it could make the handler's sends look like repeats.
+	in := core.Input{Key: r.Key, ID: rand.Text(), Hops: r.Origin.Hops, Caller: r.Caller, Trace: r.Origin.Trace}
 	if op.Kind == core.ReadOnly {
 		go func() { respond(h.read(ctx, op, in, r.Body)) }()
 	} else {
@@ -90,7 +91,7 @@ func (h *host) change(ctx context.Context, op *core.Op, in core.Input, r core.Re
 	finish := func(note []byte, err error) {
 		err = h.explain(r.Key, err, r.Origin.Trigger)
 		if r.Origin.Trigger {
-			h.problems.delivered(r.Origin.RequestID, "a send or trigger for "+op.Name, r.Header, 0, err)
+			h.problems.delivered(r.Origin.RequestID, "a send or trigger for "+op.Name, r.Header, err)
 		}
 		respond(encodedReply(note), err)
 	}
@@ -113,7 +114,7 @@ func (h *host) run(op *core.Op, in core.Input, record core.Record, changed time.
 	if h.def.Expired(changed, in.Time) {
 		record = core.Record{}
 	}
-	defer h.problems.ended(h.problems.began("the handler of ", op.Name, in.Key, 0))
+	defer h.problems.ended(h.problems.began(running{kind: "the handler of ", name: op.Name, key: in.Key}))
 	out, err := op.Run(h.def, in, record, body)
 	return out, in.Time, err
 }

@@ -28,32 +28,32 @@ type problems struct {
 
 // running is a call of the user's code. Go cannot stop one that never returns, so it is reported.
 type running struct {
-	kind, name, key string
+	kind, name, key string // kind and name together describe it
+	id              string // of its job, if it has one
 	since           time.Time
-	limit           time.Duration
+	limit           time.Duration // 0 if it should take only a moment
 }
 
 type failure struct {
 	what, message string
-	queued, last  time.Time     // when the work began to wait, and when its latest attempt failed
-	limit         time.Duration // of one attempt
+	queued, last  time.Time // when the work began to wait, and when its latest attempt failed
 }
 
 const (
 	reportAfter = 10 * time.Second
-	// forgetAfter exceeds the longest pause between retries, plus an attempt that has no limit of its own.
-	// Another replica may have taken over.
+	// forgetAfter exceeds the longest pause between retries, plus an attempt that is no effect. Another
+	// replica may have taken over.
 	forgetAfter = 75 * time.Second
 	maxFailing  = 1000
 )
 
 // attempted records the result of one attempt at the work with the given id.
-func (p *problems) attempted(id, what string, err error) { p.record(id, what, time.Now(), 0, err) }
+func (p *problems) attempted(id, what string, err error) { p.record(id, what, time.Now(), err) }
 
 // delivered records the result of one delivery of a trigger. Each delivery may go to another replica,
 // so the age of a send or effect decides whether the failure has lasted. A final error is not a problem
 // here, because dead letters are reported separately.
-func (p *problems) delivered(id, what string, header nats.Header, limit time.Duration, err error) {
+func (p *problems) delivered(id, what string, header nats.Header, err error) {
 	if err != nil && !wire.AsError(err).Retryable() {
 		err = nil
 	}
@@ -61,24 +61,24 @@ func (p *problems) delivered(id, what string, header nats.Header, limit time.Dur
 	if expires, err := time.Parse(time.RFC3339, header.Get(wire.HeaderExpires)); err == nil {
 		queued = expires.Add(-store.TriggerWindow)
 	}
-	p.record(id, what, queued, limit, err)
+	p.record(id, what, queued, err)
 }
 
 // postponed records a trigger that this build does not understand.
 func (p *problems) postponed(in *spec.Inbound, reason *wire.Error) {
 	op := strings.Split(in.Subject, ".")[2]
-	p.delivered(in.RequestID, "a send, effect or trigger for "+op, in.Header, 0, errOtherBuild("waits for another one to handle it: %s", reason.Message))
+	p.delivered(in.RequestID, "a send, effect or trigger for "+op, in.Header, errOtherBuild("waits for another one to handle it: %s", reason.Message))
 }
 
-// began records the start of a call that may take limit, or a moment if that is 0. kind and name
-// together describe it. Pass the result to ended.
-func (p *problems) began(kind, name, key string, limit time.Duration) uint64 {
+// began records the start of a call. Pass the result to ended.
+func (p *problems) began(r running) uint64 {
+	r.since = time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.runs++; p.running == nil {
 		p.running = map[uint64]running{}
 	}
-	p.running[p.runs] = running{kind, name, key, time.Now(), limit}
+	p.running[p.runs] = r
 	return p.runs
 }
 
@@ -88,7 +88,7 @@ func (p *problems) ended(run uint64) {
 	delete(p.running, run)
 }
 
-func (p *problems) record(id, what string, queued time.Time, limit time.Duration, err error) {
+func (p *problems) record(id, what string, queued time.Time, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f, isFailing := p.failing[id]
@@ -96,12 +96,12 @@ func (p *problems) record(id, what string, queued time.Time, limit time.Duration
 	case err == nil:
 		delete(p.failing, id)
 	case isFailing:
-		p.failing[id] = failure{what, wire.AsError(err).Message, f.queued, now, limit}
+		p.failing[id] = failure{what, wire.AsError(err).Message, f.queued, now}
 	case len(p.failing) < maxFailing:
 		if p.failing == nil {
 			p.failing = map[string]failure{}
 		}
-		p.failing[id] = failure{what, wire.AsError(err).Message, queued, now, limit}
+		p.failing[id] = failure{what, wire.AsError(err).Message, queued, now}
 		p.log.Warn("background work failed; retrying", "work", what, "cause", err)
 	}
 }
@@ -110,9 +110,13 @@ func (p *problems) record(id, what string, queued time.Time, limit time.Duration
 func (p *problems) list(now time.Time) (all []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	isRunning := map[string]bool{}
+	for _, r := range p.running {
+		isRunning[r.id] = true
+	}
 	oldest := map[string]failure{}
 	for id, f := range p.failing {
-		if now.Sub(f.last) > f.limit+forgetAfter {
+		if now.Sub(f.last) > forgetAfter && !isRunning[id] {
 			delete(p.failing, id)
 		} else if o, exists := oldest[f.what]; f.last.Sub(f.queued) >= reportAfter && (!exists || f.queued.Before(o.queued)) {
 			oldest[f.what] = f

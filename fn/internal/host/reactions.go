@@ -204,7 +204,7 @@ func (r *reaction) react(e custom.Event) (entry store.Entry, err error) {
 func (r *reaction) runReaction(in core.Input, t custom.Transition) (_ []core.Message, err error) {
 	endSpan := r.startSpan(&in.Trace, in.Key, in.ID, " on ", r.kind)
 	defer func() { endSpan(err) }()
-	defer r.problems.ended(r.problems.began("the reaction to ", r.kind, in.Key, 0))
+	defer r.problems.ended(r.problems.began(running{kind: "the reaction to ", name: r.kind, key: in.Key}))
 	return r.def.Reactions[r.kind].Run(r.def, in, t)
 }
 

@@ -22,7 +22,7 @@ import (
 // newer build writes during a rollout must not make the old replicas unhealthy.
 
 const (
-	sampleSize = 256 // revisions, spread evenly over the bucket
+	sampleSize = 256 // keys, spread evenly over all
 	// minUnreadable records must fail in the same way, because a single one is more likely corrupt.
 	minUnreadable = 2
 	sampleAgain   = 10 * time.Second
@@ -51,24 +51,16 @@ func (h *host) checkRecords(ctx context.Context) {
 
 // sample returns the last revisions of some keys, sorted by key.
 func (h *host) sample(ctx context.Context) ([]wire.Revision, error) {
-	state := h.bucket.LastPoll()
-	if state.Err != nil {
-		return nil, state.Err
-	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	var points []uint64
-	for after := uint64(0); after < state.Last; after += state.Last/sampleSize + 1 {
-		points = append(points, after)
-	}
-	found, err := parallel.Map(ctx, points, func(ctx context.Context, after uint64) (string, error) {
-		r, err := h.bucket.After(ctx, "*", after)
-		return r.Key, err
-	})
+	all, err := h.bucket.Keys(ctx)
 	if err != nil {
 		return nil, err
 	}
-	keys := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(found))), func(key string) bool { return key == "" })
+	var keys []string
+	for i := 0; i < len(all); i += len(all)/sampleSize + 1 {
+		keys = append(keys, all[i])
+	}
 	return parallel.Map(ctx, keys, func(ctx context.Context, key string) (wire.Revision, error) { return store.Read(ctx, h.bucket, key) })
 }
 

@@ -36,6 +36,9 @@ const (
 	idlePoll = time.Second
 	// unmatchedAge is how long a message that matches no subscription waits for a newer replica.
 	unmatchedAge = 10 * time.Minute
+	// restoredBefore is how much older than its stream a message must be to come from a backup. It allows
+	// for the difference between two servers' clocks.
+	restoredBefore = 100 * time.Millisecond
 )
 
 // claim is stored for a subscription before a batch is published. A repeat is recognized only while the
@@ -52,6 +55,7 @@ type sources struct {
 	stream    string
 	patterns  []string
 	announced bool                   // the registry has the patterns of this replica
+	subjects  int                    // of the stream, at the last check
 	problem   atomic.Pointer[string] // why the messages are not being stored; "" if they are
 }
 
@@ -80,7 +84,7 @@ func (s *sources) run(ctx context.Context) {
 		}
 		s.problem.Store(&problem)
 		if info != nil && s.preferred.Load() {
-			moved, err := s.relayAll(ctx, info.State)
+			moved, err := s.relayAll(ctx, info.State, info.Created)
 			if ctx.Err() == nil {
 				s.problems.attempted(claimPrefix, "passing on the messages of its subscriptions", err)
 			}
@@ -98,6 +102,9 @@ func (s *sources) run(ctx context.Context) {
 // return that together with an error.
 func (s *sources) subscribe(ctx context.Context) (*jetstream.StreamInfo, error) {
 	info, err := s.info(ctx)
+	if info != nil { // muster function remove takes the subjects away, also from a replica that is only cut off
+		s.announced, s.subjects = s.announced && (len(info.Config.Subjects) > 1 || s.subjects <= 1), len(info.Config.Subjects)
+	}
 	if err != nil || s.announced && s.isCaptured(info) {
 		return info, err
 	}
@@ -141,7 +148,7 @@ func (s *sources) isCaptured(info *jetstream.StreamInfo) bool {
 }
 
 // relayAll relays one batch of each subscription, and reports whether any message has left the stream.
-func (s *sources) relayAll(ctx context.Context, state jetstream.StreamState) (moved bool, err error) {
+func (s *sources) relayAll(ctx context.Context, state jetstream.StreamState, created time.Time) (moved bool, err error) {
 	if state.Msgs == 0 {
 		return false, nil
 	}
@@ -155,14 +162,19 @@ func (s *sources) relayAll(ctx context.Context, state jetstream.StreamState) (mo
 			batch, stepErr = pass(ctx, batch)
 		}
 		if len(batch) > 0 && stepErr == nil {
-			stepErr = s.purge(ctx, filter, batch[len(batch)-1].Revision)
-			moved = moved || stepErr == nil
+			var purged bool
+			purged, stepErr = s.purge(ctx, filter, batch[len(batch)-1].Revision)
+			// A filter with "*" reads a subject with the literal token ">", but does not purge it.
+			if !purged && stepErr == nil && batch[0].Revision == state.FirstSeq {
+				purged, stepErr = s.purge(ctx, "", batch[0].Revision)
+			}
+			moved = moved || purged
 		}
 		err = errors.Join(err, stepErr)
 	}
 	for _, sub := range s.def.Subscriptions {
 		step(sub.Subject, func(ctx context.Context, batch []wire.Revision) ([]wire.Revision, error) {
-			return s.relayBatch(ctx, sub, batch)
+			return s.relayBatch(ctx, sub, batch, created)
 		})
 	}
 	if !moved && s.now().Sub(state.FirstTime) > unmatchedAge {
@@ -171,8 +183,9 @@ func (s *sources) relayAll(ctx context.Context, state jetstream.StreamState) (mo
 	return moved, err
 }
 
-// relayBatch publishes the first messages of a batch as triggers, and returns them.
-func (s *sources) relayBatch(ctx context.Context, sub core.Subscription, batch []wire.Revision) ([]wire.Revision, error) {
+// relayBatch publishes the first messages of a batch as triggers, and returns them. created is the
+// stream's creation time.
+func (s *sources) relayBatch(ctx context.Context, sub core.Subscription, batch []wire.Revision, created time.Time) ([]wire.Revision, error) {
 	key := claimPrefix + wire.EscapeKey(sub.Subject)
 	stored, err := store.Read(ctx, s.bucket, key)
 	if err != nil {
@@ -192,7 +205,12 @@ func (s *sources) relayBatch(ctx context.Context, sub core.Subscription, batch [
 		batch = batch[:end]
 	}
 	return batch, parallel.ForEach(len(batch), maxPublishes, func(i int) error {
-		msg, err := s.trigger(sub, batch[i], c.At.Add(store.TriggerWindow))
+		expires := c.At.Add(store.TriggerWindow)
+		// A message from a backup may have been applied since, so it becomes a dead letter like a restored trigger.
+		if stored := batch[i].Time; stored.Before(created.Add(-restoredBefore)) {
+			expires = stored
+		}
+		msg, err := s.trigger(sub, batch[i], expires)
 		if err != nil {
 			return s.reject(ctx, batch[i], wire.AsError(err))
 		}
@@ -286,15 +304,18 @@ func (s *sources) next(ctx context.Context, filter string, after uint64) (wire.R
 	return wire.Revision{Key: m.Subject, Revision: m.Seq, Value: m.Data, Header: header, Time: m.Time}, nil
 }
 
-// purge removes the messages that match filter, up to the sequence last.
-func (s *sources) purge(ctx context.Context, filter string, last uint64) error {
-	var reply server.Ack
-	err := s.bus.Account().Link().Ask(ctx, wire.APIPurge(s.stream), fmt.Appendf(nil, `{"filter":%q,"seq":%d}`, filter, last+1), &reply)
+// purge removes the messages that match filter, up to the sequence last, and reports whether there were any.
+func (s *sources) purge(ctx context.Context, filter string, last uint64) (purged bool, err error) {
+	var reply struct {
+		server.Ack
+		Purged uint64 `json:"purged"`
+	}
+	err = s.bus.Account().Link().Ask(ctx, wire.APIPurge(s.stream), fmt.Appendf(nil, `{"filter":%q,"seq":%d}`, filter, last+1), &reply)
 	if err == nil && reply.Error != nil {
 		err = reply.Error
 	}
 	if err != nil {
-		return server.AsUnavailable("stream "+s.stream, err)
+		return false, server.AsUnavailable("stream "+s.stream, err)
 	}
-	return nil
+	return reply.Purged > 0, nil
 }

@@ -3,13 +3,13 @@ package host
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
-	"github.com/nats-io/nuid"
 
 	"muster/fn/internal/core"
 	"muster/runtime/store"
@@ -104,7 +104,7 @@ func (h *host) runOp(ctx context.Context, d due) (isStored bool, err error) {
 	if err := op.Check(d.Body); err != nil {
 		return false, errOtherBuild("rejects the request for %s: %s", d.Op, wire.AsError(err).Message)
 	}
-	in := core.Input{Key: d.key, ID: nuid.Next(), Hops: d.Hops, Trace: d.Trace}
+	in := core.Input{Key: d.key, ID: rand.Text(), Hops: d.Hops, Trace: d.Trace}
 	origin, runs := store.Origin{By: d.by, Cause: d.ID, Hops: d.Hops, Trace: d.Trace}, 0
 	result, err := h.records.UpdateAlone(ctx, wire.EscapeKey(d.key), origin, func(record *core.Record, at store.Position) (v store.Decision, err error) {
 		// A conflict may have been on the timer, in which case no further attempt could succeed.

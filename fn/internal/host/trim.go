@@ -173,7 +173,7 @@ func (t *trimmer) candidates(ctx context.Context, e effort) ([]string, error) {
 		}
 		for timer := range timers {
 			key, _ := splitTimerKey(timer)
-			isDeleted[key] = true
+			isDeleted[wire.EscapeKey(key)] = true
 		}
 	}
 	maps.DeleteFunc(counts, func(key string, n uint64) bool { return n < e.minRevisions && (n == 1 || !isDeleted[key]) })

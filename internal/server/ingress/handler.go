@@ -2,12 +2,12 @@ package ingress
 
 import (
 	"cmp"
+	"crypto/rand"
 	"errors"
 	"net/http"
 	"strconv"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nuid"
 
 	"muster/runtime/store"
 	"muster/wire"
@@ -37,7 +37,7 @@ func (g *Ingress) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	if err := store.CatchPanic(func() (err error) { status, body, err = g.handle(&x); return err }); err != nil {
 		e := wire.AsError(err)
 		if e.Code == wire.Internal {
-			x.id = cmp.Or(x.id, nuid.Next())
+			x.id = cmp.Or(x.id, rand.Text())
 			g.log.Error("an HTTP request failed", "function", x.function, "op", x.op, "request_id", x.id, "cause", err)
 		}
 		status, body = e.Status(), errorBody(e, x.id)

@@ -23,8 +23,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"muster/functions/secret"
+	"muster/internal/exit"
 	"muster/internal/network"
 	"muster/internal/seal"
+	"muster/internal/server/role"
 	"muster/runtime"
 )
 
@@ -83,6 +85,10 @@ func Listen(c Config) (_ *Ingress, err error) {
 		g.sessions = newSessions(c.Users)
 	} else if g.local, err = newLocalSession(c.Dial); err != nil {
 		return nil, errors.Join(err, socket.Close())
+	} else if user, err := role.ParseInbox(g.local.nc.Opts.InboxPrefix); err == nil && user.Kind == role.Function {
+		// Its requests would be applied, but no custom function may reply to it.
+		g.local.nc.Close()
+		return nil, errors.Join(exit.With(exit.Usage, fmt.Errorf("the user %s cannot call custom functions; name a caller or an operator with --ingress-context", user)), socket.Close())
 	}
 	g.definitions.load, g.secrets.load = g.readDefinition, secret.WebhookKeys(secret.Deps{Bus: c.Bus, Key: c.Key})
 	g.responses = prometheus.NewCounterVec(prometheus.CounterOpts{Name: "muster_ingress_responses_total", Help: "Responses of the HTTP ingress, by status."}, []string{"status"})

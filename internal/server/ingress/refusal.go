@@ -2,11 +2,11 @@ package ingress
 
 import (
 	"cmp"
+	"crypto/rand"
 	"net/http"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
-	"github.com/nats-io/nuid"
 
 	"muster/runtime/payload"
 	"muster/wire"
@@ -50,6 +50,6 @@ func errorBody(e *wire.Error, requestID string) []byte {
 		e.With("outcome", wire.Unknown)
 	}
 	// The details hold only strings and integers, so encoding cannot fail.
-	body, _ := json.Marshal(e.Body(cmp.Or(requestID, nuid.Next())), json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
+	body, _ := json.Marshal(e.Body(cmp.Or(requestID, rand.Text())), json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
 	return body
 }

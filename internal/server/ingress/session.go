@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"strconv"
@@ -56,7 +57,7 @@ func (s *session) connect(dial func(...nats.Option) (*nats.Conn, error), options
 	if s.nc, err = dial(append(options, nats.Name("muster ingress"), nats.ErrorHandler(s.onError), nats.DisconnectErrHandler(s.onDisconnect))...); err != nil {
 		return fmt.Errorf("connect the ingress to NATS: %w", err)
 	}
-	s.inbox = s.nc.NewInbox() + "."
+	s.inbox = s.nc.NewInbox() + rand.Text() + "." // another user must not guess it, and have a reply sent there
 	if _, err := s.nc.Subscribe(s.inbox+"*", s.onReply); err != nil {
 		s.nc.Close()
 		return fmt.Errorf("subscribe to the ingress's replies: %w", err)

@@ -2,12 +2,13 @@ package ingress
 
 import (
 	"cmp"
+	"crypto/rand"
 	"errors"
 	"net/http"
+	"strings"
 
 	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nuid"
 
 	"muster/internal/custom"
 	"muster/internal/schema"
@@ -24,19 +25,28 @@ type accepted struct {
 	ID     string `json:"id"`
 }
 
+// isOwnSource reports whether Muster's own triggers have a source. An event with it would be recorded
+// under another author, and could take the ids of that author's triggers.
+func isOwnSource(source string) bool {
+	return source == "/webhook" || source == "/http" || strings.HasPrefix(source, "/http/") || strings.HasPrefix(source, wire.EventSource("fn/")) || source == wire.EventSource("subjects")
+}
+
 // enqueue checks a request, and stores it as a trigger with publish. The trigger's source and id form
 // its request id. They are a CloudEvent's own, except in a webhook's delivery.
 func enqueue(x *exchange, op opDefinition, source string, publish func(*nats.Msg) (*nats.Msg, error)) (int, []byte, error) {
 	if !op.Triggerable {
 		return 0, nil, wire.Invalid("op", "the op %s changes nothing, so it takes no events and cannot respond asynchronously", x.op)
 	}
-	ids, kind, trace := accepted{source, cmp.Or(x.id, nuid.Next())}, wire.Subject(x.function, x.op), x.Header["Traceparent"]
+	ids, kind, trace := accepted{source, cmp.Or(x.id, rand.Text())}, wire.Subject(x.function, x.op), x.Header["Traceparent"]
 	if isEvent(x.Header) {
 		e, err := trigger.DecodeEvent(x.Header, x.body)
 		if err != nil {
 			return 0, nil, err
 		}
 		if x.body, kind = e.Data(), e.Type(); x.session != nil {
+			if isOwnSource(e.Source()) {
+				return 0, nil, wire.Invalid("source", "the event's source is one of Muster's own; use another")
+			}
 			ids, x.id = accepted{e.Source(), e.ID()}, wire.TriggerID(e.Source(), e.ID())
 		}
 		if own, isText := e.Extensions()[wire.HeaderTraceparent].(string); isText {

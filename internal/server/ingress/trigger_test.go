@@ -41,6 +41,9 @@ func TestTriggers_AreCheckedFirst(t *testing.T) {
 		w.expect(400, "changes nothing", "POST /shop/quote/k", `{"item":"a"}`, async)
 		w.expect(404, "no op sell", "POST /shop/sell/k", `{"item":"a"}`, async)
 		w.expect(400, "attribute", "POST /shop/buy/k", `{"item":"a"}`, "ce-specversion: 1.0", "ce-id: 1")
+		for _, source := range []string{"/webhook", "/http/caller.shop.ann", "/muster/fn/shop"} {
+			w.expect(400, "Muster's own", "POST /shop/buy/k", `{"item":"a"}`, "ce-specversion: 1.0", "ce-id: 1", "ce-type: t", "ce-source: "+source)
+		}
 		w.expect(400, "batches", "POST /shop/buy/k", `[]`, "Content-Type: application/cloudevents-batch+json")
 		w.expect(400, "field item is required", "POST /shop/buy/k", `{"specversion":"1.0","id":"c","source":"/ci","type":"t"}`, "Content-Type: application/cloudevents+json")
 		w.expectStored()
