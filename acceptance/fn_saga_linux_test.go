@@ -139,7 +139,7 @@ func TestExamples_EachOrderIsChargedOnceOrRefunded(t *testing.T) {
 		}
 		api.mu.Unlock()
 	}
-	if dead := c.must("dead", "list", "-o", "json", "--context", c.login("operator")); strings.Contains(dead, "saga") {
+	if dead := c.must("dead", "list", "--context", c.login("operator")); strings.Contains(dead, "saga") {
 		t.Errorf("dead letters: %s", dead)
 	}
 	if api.mu.Lock(); api.repeats == 0 {

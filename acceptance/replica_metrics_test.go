@@ -70,7 +70,7 @@ func TestSeriesAreBounded(t *testing.T) {
 }
 
 // seriesPerOp includes each op's share of the series of its function and the process.
-const seriesPerOp = 17
+const seriesPerOp = 19
 
 // series returns the values of /metrics, by name with labels.
 func series(t *testing.T, p *program) map[string]string {

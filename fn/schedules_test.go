@@ -8,9 +8,10 @@ import (
 	"muster/wire"
 )
 
-// ticking returns a counter whose key "a.b" counts the ticks of a schedule. check may fail a tick.
+// ticking returns a function without public ops, whose key "a.b" counts the ticks of a schedule. check may
+// fail a tick.
 func ticking(when string, check func(c *fn.Call) error) *fn.Function[counter] {
-	f := newCounter("count", nil)
+	f := fn.New[counter]("count", "key")
 	fn.Private(f, "tick", func(c *fn.Call, r *counter, _ none) error { r.Value++; return check(c) })
 	f.Schedule(when, "tick", "a.b")
 	return f

@@ -321,7 +321,8 @@ func TestSubscribe_ResumesAfterARemovalWhileCutOff(t *testing.T) {
 		time.Sleep(12 * time.Second)
 		w.expect(`"changed":true`, "registry.remove.count", "")
 		r.proxy.Heal()
-		w.eventually("a message is stored", func() bool { _, err := offer(w.nc, "in.k", by(1)); return err == nil })
+		time.Sleep(10 * time.Second)
+		deliver(t, w.nc, "in.k", by(1))
 		w.await(`"value":1}`, "count.view.k")
 	})
 }

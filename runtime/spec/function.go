@@ -128,9 +128,9 @@ func (u Use) Eventful() bool {
 }
 
 // Triggerable reports whether the function accepts triggers. A control plane function does if one of
-// its ops does.
+// its ops does, or if it has jobs, as every custom function has.
 func (f *Function) Triggerable() bool {
-	return len(f.Instance) == 0 && slices.ContainsFunc(f.Ops, func(o Op) bool { return o.Triggerable() })
+	return len(f.Jobs) > 0 || len(f.Instance) == 0 && slices.ContainsFunc(f.Ops, func(o Op) bool { return o.Triggerable() })
 }
 
 // Acts reports whether op may have side effects, and so must not run after its caller has timed
