@@ -109,7 +109,7 @@ const maxReplyBuffer = 16 << 10
 func (requestResponder) fail(x *exchange, e *wire.Error) {
 	id := x.in.First(wire.HeaderRequestID) // the raw header, because parsing may have failed
 	if !wire.ValidRequestID(id) {
-		id = rand.Text() // a nuid would reveal the ids that this process uses next
+		id = rand.Text()[:22] // a nuid would reveal the ids that this process uses next
 	}
 	data, encodeErr := json.Marshal(e.Body(id), json.Deterministic(true))
 	if encodeErr != nil {
