@@ -18,7 +18,7 @@ type FunctionStatus struct {
 	// DeadLetters is a lower bound if they are on more than 10,000 subjects.
 	DeadLetters uint64          `json:"dead_letters"`
 	Schedules   []FunctionTimer `json:"schedules"` // their next ticks, soonest first
-	See         string          `json:"see"`       // the command to run next
+	See         string          `json:"see"`       // the command to run next, or ""
 }
 
 // Default and maximum of [FunctionHistoryQuery.Limit] and [FunctionTimersQuery.Limit].

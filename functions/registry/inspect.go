@@ -118,6 +118,8 @@ func assess(s wire.FunctionStatus, oldestLetter uint64) (state, command string) 
 		return state, custom.QuotaCommand(s.Function)
 	case state != wire.FunctionSilent && oldestLetter != 0:
 		return state, fmt.Sprint("muster dead show ", oldestLetter)
+	case state != wire.FunctionSilent:
+		return state, "" // its problems say what to do, and muster status would refer back here
 	}
 	return state, "muster status" // it shows a failure of the function's host, its app or NATS
 }

@@ -49,6 +49,13 @@ func (r *registry) history(ctx context.Context, req *runtime.Request[wire.Functi
 		} else if m.Revision == 0 {
 			break
 		}
+		if r.deletesNothing(ctx, events.bucket, m) {
+			if before = m.Revision; time.Since(began) > historyTime {
+				page.Next = before
+				return page, nil
+			}
+			continue
+		}
 		change := changeOf(m, maxBytes-changeOverhead)
 		size += changeOverhead + len(change.Record)
 		if n := len(page.Changes); n == limit || n > 0 && (size > maxBytes || time.Since(began) > historyTime) {
@@ -61,6 +68,16 @@ func (r *registry) history(ctx context.Context, req *runtime.Request[wire.Functi
 		page.Discarded, err = r.lostOldest(ctx, events.bucket, token, info)
 	}
 	return page, err
+}
+
+// deletesNothing reports whether the event m is known to be a tombstone for a key without a record,
+// which a handler writes with its actions.
+func (r *registry) deletesNothing(ctx context.Context, bucket spec.BucketSpec, m wire.Revision) bool {
+	if !m.Marker {
+		return false
+	}
+	previous, err := r.previous(ctx, bucket, m)
+	return err == nil && (previous.Marker || m.First(wire.HeaderCEPrevious) == "0")
 }
 
 // lostOldest reports whether the events stream lacks the first change to a key. It cannot tell for a

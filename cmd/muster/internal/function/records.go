@@ -70,7 +70,7 @@ func (c history) table(h wire.FunctionHistory, v reply.View, response []byte) st
 		v.Omit = append(v.Omit, "key")
 	}
 	text := "No changes are stored.\n"
-	if len(h.Changes) > 0 {
+	if len(h.Changes) > 0 || h.Next != 0 {
 		text = v.Reply(response)
 	}
 	if h.Discarded {
