@@ -235,6 +235,25 @@ func TestIdleRecordsExpire(t *testing.T) {
 		if left := w.messages("KV_muster_fn_count", ">"); len(left) != 1 || !strings.HasSuffix(left[0].Subject, ".corrupt") {
 			t.Errorf("%d messages are left", len(left))
 		}
+		w.expect(`"key":"corrupt"`, "count.list", "")
+	})
+}
+
+func TestAnUpgradeCanReadAFieldOfTwoTypes(t *testing.T) {
+	type either struct {
+		Value any `json:"value"`
+	}
+	inWorld(t, func(t *testing.T, w *world) {
+		start(w, newCounter("count", nil)).stop()
+		for key, value := range map[string]string{"a": `{"value":1}`, "b": `{"value":2}`, "c": `{"value":"3"}`, "d": `{"value":"4"}`} {
+			_, err := w.js.Publish(t.Context(), "$KV.muster_fn_count."+key, []byte(value))
+			must(t, err)
+		}
+		f := secondBuild(false)
+		fn.Upgrade(f, 2, func(old either) textCounter { return textCounter{fmt.Sprint(old.Value)} })
+		start(w, f)
+		w.expect(`{"value":"1+"}`, "count.add.a", by(1))
+		w.expect(`{"value":"3+"}`, "count.add.c", by(1))
 	})
 }
 
@@ -280,10 +299,12 @@ func TestABuildThatCannotReadTheRecordsIsUnhealthy(t *testing.T) {
 		if status, _ := r.get("/readyz"); status != http.StatusServiceUnavailable || strings.Contains(r.log.String(), "ready nats=") {
 			t.Errorf("/readyz returns %d", status)
 		}
+		w.expect(`"Unavailable","message":"this replica changes no record`, "count.add.new", by(1)) // or no build could read all
 		trigger(t, w.nc, "count.add.k0", "1", by(1))
 		time.Sleep(20 * time.Second)
 		r.stop()
 		start(w, newCounter("count", nil))
+		w.expect(`"RecordNotFound"`, "count.view.new", "")
 		w.await(`{"value":2}`, "count.view.k0") // the trigger has waited for the rollback
 	})
 }

@@ -100,7 +100,7 @@ type ReplyTo struct {
 type Awaited struct {
 	Function string         `json:"function,omitzero"` // the target of a send; "" for an effect
 	Op       string         `json:"op"`                // or the effect
-	Keys     []string       `json:"keys,omitempty"`    // of a send, as tokens
+	Keys     []string       `json:"ids,omitempty"`     // of a send, as tokens; a dead letter would hide a field named keys
 	Body     jsontext.Value `json:"body"`
 	ReplyTo  ReplyTo        `json:"reply_to"`
 }

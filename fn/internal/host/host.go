@@ -82,7 +82,7 @@ func (h *host) function(version string) spec.Function {
 	f := spec.Custom(h.def.Name, h.def.Grants())
 	f.Version, f.Description = version, "a custom function with one record for each "+h.def.Key
 	f.Ops, f.PrivateOps = h.ops()
-	f.Jobs, f.Preferred, f.Postponed = h.jobs(), h.preferred.Store, h.problems.postponed
+	f.Jobs, f.Preferred, f.Postponed = h.jobs(), h.preferred.Store, h.postponed
 	f.Tasks = []func(context.Context){
 		h.relay, h.timers.follow, h.timers.run, h.runSchedules, h.expire, h.checkRecords, h.space.run, h.sources.run,
 		func(ctx context.Context) { h.publishDefinition(ctx, f) },

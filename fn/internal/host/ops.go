@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base32"
 	"maps"
 	"reflect"
 	"slices"
@@ -49,13 +51,27 @@ func (r encodedReply) AppendJSON(b []byte) []byte { return append(b, r...) }
 
 // serve runs a request or a trigger without blocking.
 func (h *host) serve(ctx context.Context, op *core.Op, r core.Request, respond func(any, error)) {
-	// The id is random, because a caller who could guess it could make the handler's sends look like repeats.
-	in := core.Input{Key: r.Key, ID: rand.Text(), Hops: r.Origin.Hops, Caller: r.Caller, Trace: r.Origin.Trace}
+	var cause string
+	if op.Kind == core.Private {
+		cause = r.Origin.Cause
+	}
+	in := core.Input{Key: r.Key, ID: runID(cause), Hops: r.Origin.Hops, Caller: r.Caller, Trace: r.Origin.Trace}
 	if op.Kind == core.ReadOnly {
 		go func() { respond(h.read(ctx, op, in, r.Body)) }()
 	} else {
 		h.change(ctx, op, in, r, respond)
 	}
+}
+
+// runID returns the id of a handler's run. It is derived from cause, the id of one of the function's own
+// messages or timers, so that a run that is repeated after a restore gives its effects the same ids. If cause
+// is "", the id is random: a caller who could guess it could make the handler's sends look like repeats.
+func runID(cause string) string {
+	if cause == "" {
+		return rand.Text()
+	}
+	sum := sha256.Sum256([]byte(cause))
+	return base32.StdEncoding.EncodeToString(sum[:])[:26]
 }
 
 func (h *host) read(ctx context.Context, op *core.Op, in core.Input, body []byte) (encodedReply, error) {
@@ -127,6 +143,8 @@ const idempotencyOverhead = 256
 func (h *host) apply(record *core.Record, key string, now time.Time, out core.Outcome) (v store.Decision, err error) {
 	if !out.Changed {
 		return v, nil
+	} else if err := h.readable.allowsChanges(); err != nil {
+		return v, err
 	}
 	v = store.Decision{Changed: true, Removed: out.Record.Value == nil, Time: now}
 	add := func(e store.Entry, encodeErr error) { v.With, err = append(v.With, e), cmp.Or(err, encodeErr) }
@@ -202,7 +220,9 @@ func (h *host) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error
 	page.Next = core.KeyOf(page.Next)
 	page.Records, err = parallel.Map(ctx, keys, func(ctx context.Context, key string) (listLine, error) {
 		rev, err := store.Read(ctx, h.bucket, key)
-		if rev.Absent() || h.def.Expired(rev.Time, h.now()) {
+		// An unreadable record does not expire.
+		decode := func() error { _, err := h.def.Decode(rev.Value); return err }
+		if rev.Absent() || h.def.Expired(rev.Time, h.now()) && store.CatchPanic(decode) == nil {
 			return listLine{}, err
 		}
 		return listLine{core.KeyOf(key), rev.Revision, rev.Time}, err

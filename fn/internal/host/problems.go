@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/fn/internal/core"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -65,9 +66,13 @@ func (p *problems) delivered(id, what string, header nats.Header, err error) {
 }
 
 // postponed records a trigger that this build does not understand.
-func (p *problems) postponed(in *spec.Inbound, reason *wire.Error) {
+func (h *host) postponed(in *spec.Inbound, reason *wire.Error) {
 	op := strings.Split(in.Subject, ".")[2]
-	p.delivered(in.RequestID, "a send, effect or trigger for "+op, in.Header, errOtherBuild("waits for another one to handle it: %s", reason.Message))
+	err := errOtherBuild("waits for another one to handle it: %s", reason.Message)
+	if own := h.def.Ops[op]; own != nil && own.Kind == core.Private {
+		err = errOtherBuild("has %s as a private op, which no caller may trigger", op)
+	}
+	h.problems.delivered(in.RequestID, "a send, effect or trigger for "+op, in.Header, err)
 }
 
 // began records the start of a call. Pass the result to ended.

@@ -130,6 +130,7 @@ func Run(ctx context.Context, def *core.Function, c Config) (err error) {
 	}
 	defer func() { err = errors.Join(err, http.Close()) }()
 	c.Log.Info("http", "address", http.Addr)
+	h.checkOnce(ctx, firstCheckWithin)
 	service, err := bus.Serve(context.WithoutCancel(ctx), reporter.function, metrics)
 	if err != nil {
 		return err

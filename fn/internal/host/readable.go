@@ -18,41 +18,63 @@ import (
 )
 
 // This file checks that this build can decode the stored records. A replica that cannot is not ready,
-// so its rollout stops. A replica that has passed the check never fails it later: the records that a
-// newer build writes during a rollout must not make the old replicas unhealthy.
+// so its rollout stops. It also stores nothing, or no build could read all records afterwards. A replica
+// that has passed the check never fails it later: the records that a newer build writes during a rollout
+// must not make the old replicas unhealthy.
 
 const (
 	sampleSize = 256 // keys, spread evenly over all
 	// minUnreadable records must fail in the same way, because a single one is more likely corrupt.
 	minUnreadable = 2
 	sampleAgain   = 10 * time.Second
+	// firstCheckWithin limits how long a starting replica waits for the result before it takes requests.
+	firstCheckWithin = 2 * time.Second
 )
 
 // readableCheck holds the result. The zero value has none yet.
-type readableCheck struct{ problem atomic.Pointer[string] }
+type readableCheck struct {
+	result atomic.Pointer[core.DecodeError]
+} // its Problem is "" if the check has passed
 
 func (r *readableCheck) check() spec.Check {
-	if problem := r.problem.Load(); problem != nil {
-		return spec.Check{Name: "records", OK: *problem == "", Detail: *problem}
+	if result := r.result.Load(); result != nil {
+		return spec.Check{Name: "records", OK: result.Problem == "", Detail: result.Problem}
 	}
 	return spec.Check{Name: "records", Detail: "not checked yet"}
+}
+
+// allowsChanges returns an error if the check has found records of another type. Those of a later version
+// are no reason, because the build that wrote them can upgrade what this one writes.
+func (r *readableCheck) allowsChanges() error {
+	if result := r.result.Load(); result != nil && result.Problem != "" && !result.IsNewer {
+		return wire.Errorf(wire.Unavailable, "this replica changes no record, because %s", result.Problem)
+	}
+	return nil
 }
 
 // checkRecords samples the records until the check passes or ctx ends.
 func (h *host) checkRecords(ctx context.Context) {
 	for pause := time.Duration(0); !h.readable.check().OK && ctxtime.Sleep(ctx, pause); {
 		pause = pollInterval // the other checks report an outage
-		if sample, err := h.sample(ctx); err == nil {
-			h.readable.problem.Store(new(commonProblem(h.def, sample)))
+		if h.checkOnce(ctx, time.Minute) {
 			pause = sampleAgain
 		}
 	}
 }
 
+// checkOnce reports whether the check had a result within the time limit.
+func (h *host) checkOnce(ctx context.Context, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	sample, err := h.sample(ctx)
+	if err == nil {
+		h.readable.result.Store(new(commonProblem(h.def, sample)))
+	}
+	return err == nil
+}
+
 // sample returns the last revisions of some keys, sorted by key.
 func (h *host) sample(ctx context.Context) ([]wire.Revision, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
 	all, err := h.bucket.Keys(ctx)
 	if err != nil {
 		return nil, err
@@ -64,23 +86,24 @@ func (h *host) sample(ctx context.Context) ([]wire.Revision, error) {
 	return parallel.Map(ctx, keys, func(ctx context.Context, key string) (wire.Revision, error) { return store.Read(ctx, h.bucket, key) })
 }
 
-// commonProblem describes why several of the records cannot be decoded, or returns "".
-func commonProblem(def *core.Function, records []wire.Revision) string {
-	keys := map[string][]string{} // by problem
+// commonProblem describes why several of the records cannot be decoded, or returns the zero value.
+func commonProblem(def *core.Function, records []wire.Revision) core.DecodeError {
+	keys, isNewer := map[string][]string{}, map[string]bool{} // by problem
 	for _, r := range records {
 		err := store.CatchPanic(func() error { _, err := def.Decode(r.Value); return err })
 		if e, ok := errors.AsType[*core.DecodeError](err); ok {
-			keys[e.Problem] = append(keys[e.Problem], core.KeyOf(r.Key))
+			keys[e.Problem], isNewer[e.Problem] = append(keys[e.Problem], core.KeyOf(r.Key)), e.IsNewer
 		} else if _, isPanic := errors.AsType[*store.Panic](err); isPanic {
 			keys[panicsInUpgrade] = append(keys[panicsInUpgrade], core.KeyOf(r.Key))
 		}
 	}
 	for _, problem := range slices.Sorted(maps.Keys(keys)) {
 		if failing := keys[problem]; len(failing) >= minUnreadable {
-			return fmt.Sprintf("this build cannot decode %d of %d sampled records, such as %.64q and %.64q: each %s", len(failing), len(records), failing[0], failing[1], problem)
+			text := fmt.Sprintf("this build cannot decode %d of %d sampled records, such as %.64q and %.64q: each %s", len(failing), len(records), failing[0], failing[1], problem)
+			return core.DecodeError{Problem: text, IsNewer: isNewer[problem]}
 		}
 	}
-	return ""
+	return core.DecodeError{}
 }
 
 const panicsInUpgrade = "makes an upgrade or a decoder panic"

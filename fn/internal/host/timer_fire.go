@@ -3,7 +3,6 @@ package host
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"slices"
 	"strings"
@@ -104,7 +103,11 @@ func (h *host) runOp(ctx context.Context, d due) (isStored bool, err error) {
 	if err := op.Check(d.Body); err != nil {
 		return false, errOtherBuild("rejects the request for %s: %s", d.Op, wire.AsError(err).Message)
 	}
-	in := core.Input{Key: d.key, ID: rand.Text(), Hops: d.Hops, Trace: d.Trace}
+	var cause string
+	if strings.HasPrefix(d.by, byTimer) { // anyone can guess the id of a tick
+		cause = d.ID
+	}
+	in := core.Input{Key: d.key, ID: runID(cause), Hops: d.Hops, Trace: d.Trace}
 	origin, runs := store.Origin{By: d.by, Cause: d.ID, Hops: d.Hops, Trace: d.Trace}, 0
 	result, err := h.records.UpdateAlone(ctx, wire.EscapeKey(d.key), origin, func(record *core.Record, at store.Position) (v store.Decision, err error) {
 		// A conflict may have been on the timer, in which case no further attempt could succeed.
