@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats-server/v2/server"
@@ -249,9 +250,12 @@ func libraryMisses(t *testing.T, _ *rawBucket, _ string) {
 // server and on three.
 func messageID(t *testing.T, r *rawBucket, key string) {
 	headers := append(expecting(0), jetstream.MsgIDHeader, "id-"+key)
+	began := time.Now()
 	seq := r.mustPublish(t, key, "1", headers...)
 	again, err := r.publish(t, key, "1", headers...)
 	switch {
+	case time.Since(began) >= r.stream.CachedInfo().Config.Duplicates && len(key) < 200:
+		messageID(t, r, key+"x") // the server may have forgotten the id in between
 	case r.copies == 1 && (err == nil || err.ErrorCode != 10071):
 		t.Errorf("a repeated id on one server got %d, %v; want 10071", again, err)
 	case r.copies > 1 && (err != nil || again != seq):
