@@ -140,19 +140,25 @@ func (p *StallDetector) ping(ctx context.Context, drain bool) bool {
 	if !drain {
 		return true
 	}
-	var handled sync.WaitGroup
-	handled.Add(1)
-	if p.nc.Barrier(handled.Done) != nil {
-		return false
+	var barriers []func(func())
+	if added := p.barriers.Load(); added != nil {
+		barriers = *added
 	}
-	if barriers := p.barriers.Load(); barriers != nil {
-		handled.Add(len(*barriers))
-		for _, barrier := range *barriers {
-			go barrier(handled.Done)
+	// No goroutine waits for the barriers, because a closed connection never passes them.
+	var left atomic.Int64
+	left.Store(int64(len(barriers)) + 1)
+	drained := make(chan struct{})
+	passed := func() {
+		if left.Add(-1) == 0 {
+			close(drained)
 		}
 	}
-	drained := make(chan struct{})
-	go func() { handled.Wait(); close(drained) }()
+	if p.nc.Barrier(passed) != nil {
+		return false
+	}
+	for _, barrier := range barriers {
+		go barrier(passed)
+	}
 	select {
 	case <-drained:
 	case <-time.After(drainTimeout):
