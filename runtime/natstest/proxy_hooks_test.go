@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -110,6 +111,8 @@ func TestProxy_onClientBytesActsBeforeTheReply(t *testing.T) {
 					p.DropToClient(false)
 					p.Heal()
 					Eventually(t, waitTimeout, "the client has reconnected", func() bool { return nc.FlushTimeout(waitTimeout) == nil })
+					// A server that fails to write to a cut connection drops what it has not read yet.
+					synctest.Wait()
 				}
 			})
 		})
