@@ -2,10 +2,10 @@ package natstest
 
 import (
 	"bytes"
+	"errors"
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -111,8 +111,6 @@ func TestProxy_onClientBytesActsBeforeTheReply(t *testing.T) {
 					p.DropToClient(false)
 					p.Heal()
 					Eventually(t, waitTimeout, "the client has reconnected", func() bool { return nc.FlushTimeout(waitTimeout) == nil })
-					// A server that fails to write to a cut connection drops what it has not read yet.
-					synctest.Wait()
 				}
 			})
 		})
@@ -164,5 +162,35 @@ func TestProxy_holdToClient(t *testing.T) {
 			t.Fatal(err)
 		}
 		arrives("a2")
+	})
+}
+
+// The server has not read the last message yet when the cut happens, and is busy writing to the client.
+func TestProxy_cutLosesNoForwardedMessage(t *testing.T) {
+	FakeTime(t, func(t *testing.T) {
+		n := Start(t)
+		last, err := Connect(t, n.URL()).SubscribeSync("last")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range 100 {
+			p := StartProxy(t, n.URL())
+			p.OnClientBytes(func(b []byte) {
+				if bytes.HasPrefix(b, []byte("PUB last ")) {
+					p.Cut()
+				}
+			})
+			nc := Connect(t, p.URL(), nats.NoReconnect())
+			_, err := nc.SubscribeSync("echo")
+			for range 20 {
+				err = errors.Join(err, nc.Publish("echo", make([]byte, 1000)))
+			}
+			if err := errors.Join(err, nc.Publish("last", nil)); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := last.NextMsg(waitTimeout); err != nil {
+				t.Fatalf("cut %d: %v", i, err)
+			}
+		}
 	})
 }

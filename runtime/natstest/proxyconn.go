@@ -8,6 +8,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"time"
 
 	"muster/internal/network"
 )
@@ -35,7 +36,12 @@ type proxyConn struct {
 	droppedPongs int // PONGs dropped and not yet resent; used only by forwardToClient
 }
 
-// close closes the client and server connections. It does not wait for the goroutines to exit.
+// drainTimeout is how long the server has to read the rest of a closed connection.
+const drainTimeout = time.Second
+
+// close closes the client connection, and half-closes the server connection. A server that fails to
+// write would discard the messages that it has not read yet. close does not wait for the goroutines
+// to exit.
 func (c *proxyConn) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -46,7 +52,8 @@ func (c *proxyConn) close() {
 	close(c.closed)
 	c.client.Close()
 	if c.server != nil {
-		c.server.Close()
+		closeWrite(c.server)
+		_ = c.server.SetDeadline(time.Now().Add(drainTimeout)) // fails only if the connection is already closed
 	}
 }
 
@@ -56,10 +63,10 @@ func (c *proxyConn) run() {
 	if err != nil {
 		return // the server is down; the caller closes the client connection
 	}
+	defer server.Close()
 	c.mu.Lock()
 	if c.isClosed {
 		c.mu.Unlock()
-		server.Close()
 		return
 	}
 	c.server = server
@@ -69,6 +76,8 @@ func (c *proxyConn) run() {
 	wg.Go(func() { c.copyToServer(server) })
 	wg.Go(func() { c.copyToClient(server) })
 	wg.Wait()
+	c.close()
+	_, _ = io.Copy(io.Discard, server) // ends when the server closes the connection, or after drainTimeout
 }
 
 // copyToServer forwards the client's messages, pausing while [Proxy.Blackhole] is on.
