@@ -81,12 +81,17 @@ func (c *writeLoad) end() {
 	c.done.Wait()
 }
 
-// check stops the load and verifies the stored records.
+// check stops the load and verifies the stored records. Like any caller, it repeats a read that gets a
+// retryable error, because a replica learns of the end of an outage only at its next poll.
 func (c *writeLoad) check() {
 	c.t.Helper()
 	c.end()
 	for i, last := range c.last {
-		hive := mustRequest(c.t, c.nc, fmt.Sprintf("muster.declare.view.own%d", i), "").mustSucceed(c.t)
+		reply, err := (*requestStats)(nil).requestUntilFinal(c.nc, fmt.Sprintf("muster.declare.view.own%d", i), "")
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		hive := reply.mustSucceed(c.t)
 		for agent, to := range last {
 			if got := string(hive.Agents[agent].State); got != to {
 				c.t.Errorf("own%d: %s is %s, and %s was acknowledged last", i, agent, got, to)
