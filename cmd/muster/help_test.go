@@ -103,3 +103,28 @@ func expectHelpContains(t *testing.T, page clitest.Result, texts ...string) {
 		}
 	}
 }
+
+// A command is parsed with only its own part of the grammar.
+func TestGrammarFor_HoldsOnlyTheNamedCommand(t *testing.T) {
+	commandsOf := func(name string) (names []string) {
+		grammar, fns := grammarFor(name)
+		parser, err := kong.New(grammar, kong.Vars(builtin.Vars()), call.Ops(fns))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, cmd := range parser.Model.Children {
+			names = append(names, cmd.Name)
+		}
+		return names
+	}
+	all := commandsOf("")
+	for _, name := range all {
+		want := []string{name}
+		if name == "man" || name == "__complete" {
+			want = all
+		}
+		if got := commandsOf(name); !slices.Equal(got, want) {
+			t.Errorf("the grammar for %s has the commands %v", name, got)
+		}
+	}
+}

@@ -6,7 +6,10 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"reflect"
 	"runtime/debug"
+	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/alecthomas/kong"
@@ -107,21 +110,39 @@ func run(args []string, std cli.Streams) int {
 // command parses and runs the command line args until the command finishes or ctx stops it. It
 // returns the exit code.
 func command(ctx context.Context, args []string, std cli.Streams) int {
-	var grammar struct {
-		commands
-		Complete manual.Complete `cmd:"" name:"__complete" hidden:""`
-		Version  cli.Version     `help:"Print Muster's version and the minimum NATS version."`
-	}
-	fns := builtin.Values()
-	// These commands do not need the generated op subcommands, and building those would double their run time.
-	if name := cli.CommandName(args); name == "status" || name == "call" {
-		fns = nil
-	} else if custom.CheckName(name) == nil { // the names of all other commands are reserved
+	name := cli.CommandName(args)
+	grammar, fns := grammarFor(name)
+	if custom.CheckName(name) == nil { // the names of all other commands are reserved
 		fn, err := discover.Command(ctx, name, args)
 		if err != nil {
 			return discover.Report(std.Err, err)
 		}
 		fns = []spec.Function{fn}
 	}
-	return cli.Run(ctx, &grammar, args, std, kong.Vars(builtin.Vars()), call.Ops(fns), kong.Description(description))
+	return cli.Run(ctx, grammar, args, std, kong.Vars(builtin.Vars()), call.Ops(fns), kong.Description(description))
+}
+
+// wholeGrammar is the grammar without the subcommands for ops.
+type wholeGrammar struct {
+	commands
+	Complete manual.Complete `cmd:"" name:"__complete" hidden:""`
+	Version  cli.Version     `help:"Print Muster's version and the minimum NATS version."`
+}
+
+// grammarFor returns the grammar and the functions that are needed to parse the command name. Building
+// a parser for all commands takes several times as long as running a typical one.
+func grammarFor(name string) (grammar any, fns []spec.Function) {
+	whole := reflect.TypeFor[wholeGrammar]()
+	version, _ := whole.FieldByName("Version")
+	fields := []reflect.StructField{version}
+	fixed, isFixed := reflect.TypeFor[commands]().FieldByNameFunc(func(field string) bool { return strings.ToLower(field) == name })
+	switch {
+	case isFixed && name != "man": // the manual page describes all commands
+		fields = append(fields, fixed)
+	case slices.Contains(builtin.Names(), name):
+		fns = slices.DeleteFunc(builtin.Values(), func(fn spec.Function) bool { return fn.Name != name })
+	case custom.CheckName(name) != nil:
+		return &wholeGrammar{}, builtin.Values()
+	}
+	return reflect.New(reflect.StructOf(fields)).Interface(), fns
 }
