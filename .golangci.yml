@@ -3,7 +3,6 @@
 version: "2"
 
 run:
-  timeout: 10m
   modules-download-mode: readonly
   allow-parallel-runners: true
   build-tags: [faults, releases, long, packages, shells, clients]
