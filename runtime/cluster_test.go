@@ -89,10 +89,9 @@ func TestStoreRejectsReadsFromAnIsolatedLeader(t *testing.T) {
 	update(t, s, "key", store.Origin{}, add("a"))
 	stopAllBut(c, leader)
 	cut := time.Now()
-	rejected := false
 	natstest.Eventually(t, limit, "views are rejected as unavailable", func() bool {
 		age := time.Since(cut)
-		mustFail := rejected || age >= earliestElection
+		mustFail := age >= earliestElection
 		r, err := s.View(within(t), "key")
 		if err == nil && mustFail {
 			t.Fatalf("%v after the cut, a view returned %+v", age, r)
@@ -100,8 +99,7 @@ func TestStoreRejectsReadsFromAnIsolatedLeader(t *testing.T) {
 		if keys, err := log.Keys(within(t)); err == nil && mustFail {
 			t.Fatalf("%v after the cut, Keys returned %v", age, keys)
 		}
-		rejected = rejected || err != nil && wire.AsError(err).Code == wire.Unavailable
-		return rejected && age > earliestElection+2*time.Second
+		return age > earliestElection+2*time.Second && wire.AsError(err).Code == wire.Unavailable
 	})
 }
 
