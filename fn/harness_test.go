@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -45,12 +46,13 @@ type world struct {
 	js     jetstream.JetStream
 }
 
-// inWorld runs a test in fake time.
-func inWorld(t *testing.T, test func(t *testing.T, w *world)) {
+// inWorld runs a test in fake time. Of the built-in functions, it serves the registry and those named.
+// Each one that idles makes the fake time pass more slowly.
+func inWorld(t *testing.T, test func(t *testing.T, w *world), builtIn ...string) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		server := natstest.Start(t)
 		w := newWorld(t, server, natstest.Connect(t, server.URL(), nats.MaxReconnects(-1)))
-		w.serveBuiltIn(dial.Flags{NATS: server.URL()})
+		w.serveBuiltIn(dial.Flags{NATS: server.URL()}, builtIn...)
 		test(t, w)
 	})
 }
@@ -68,14 +70,14 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// serveBuiltIn serves declare and registry until stop is called or the test ends.
-func (w *world) serveBuiltIn(flags dial.Flags) (stop func()) {
+// serveBuiltIn serves the registry and the named functions until stop is called or the test ends.
+func (w *world) serveBuiltIn(flags dial.Flags, names ...string) (stop func()) {
 	log := slog.New(slog.DiscardHandler)
 	bus, err := runtime.Connect(runtime.Options{Log: log, Replicas: natstest.Copies(w.server.URL(), 1), Dial: func(o ...nats.Option) (*nats.Conn, error) {
 		return flags.Dial(func(*nats.Options) string { return "" }, o...)
 	}})
 	must(w.t, err)
-	fns, metrics := builtin.Serving(builtin.Process{Bus: bus, Log: log}, []string{wire.Declare, wire.Registry}), prometheus.NewRegistry()
+	fns, metrics := builtin.Serving(builtin.Process{Bus: bus, Log: log}, append(names, wire.Registry)), prometheus.NewRegistry()
 	var services []*runtime.Service
 	for _, f := range fns {
 		s, err := bus.Serve(w.t.Context(), f, metrics)
@@ -247,6 +249,12 @@ func (w *world) messages(stream, subject string) (all []*jetstream.RawStreamMsg)
 		must(w.t, err)
 		all = append(all, m)
 	}
+}
+
+// stored returns the messages of a function's bucket, except for the seed that its first replica writes.
+func (w *world) stored(function string) []*jetstream.RawStreamMsg {
+	isSeed := func(m *jetstream.RawStreamMsg) bool { return strings.HasSuffix(m.Subject, "._ids.seed") }
+	return slices.DeleteFunc(w.messages("KV_muster_fn_"+function, ">"), isSeed)
 }
 
 func (w *world) deadLetters() []*jetstream.RawStreamMsg { return w.messages(wire.StreamDead, ">") }

@@ -45,7 +45,7 @@ func withUsers(t *testing.T, test func(t *testing.T, u users)) {
 				u.world = &world{t: t, server: natstest.StartConfig(t, file)}
 				admin, _ := u.connect("admin.admin")
 				u.world = newWorld(t, u.server, admin)
-				u.serveBuiltIn(dial.Flags{NATS: u.server.URL(), Context: u.context("function.all")})
+				u.serveBuiltIn(dial.Flags{NATS: u.server.URL(), Context: u.context("function.all")}, wire.Declare)
 				test(t, u)
 			})
 		})
@@ -184,7 +184,7 @@ func TestFunctionReachesOnlyWhatItWasGranted(t *testing.T) {
 				t.Errorf("a reply arrived at %s", m.Subject)
 			}
 		}
-		for stream, want := range map[string]int{"KV_muster_wanted": 0, "KV_muster_fn_count": 1, wire.StreamDead: 0} {
+		for stream, want := range map[string]int{"KV_muster_wanted": 0, "KV_muster_fn_count": 2, wire.StreamDead: 0} { // the seed and one record
 			if all := u.messages(stream, ">"); len(all) != want {
 				t.Errorf("%s has %d messages, want %d", stream, len(all), want)
 			}

@@ -149,7 +149,7 @@ func TestFailedRequestsStoreNothing(t *testing.T) {
 			t.Errorf("the client got %v with the status %d", err, e.Status())
 		}
 		time.Sleep(5 * time.Second)
-		if stored := w.messages("KV_muster_fn_count", ">"); len(stored) > 0 {
+		if stored := w.stored("count"); len(stored) > 0 {
 			t.Errorf("%s was stored", stored[0].Subject)
 		}
 		_, metrics := r.get("/metrics")
@@ -158,7 +158,7 @@ func TestFailedRequestsStoreNothing(t *testing.T) {
 				t.Errorf("the metrics lack %s", want)
 			}
 		}
-	})
+	}, wire.Declare)
 }
 
 func TestUnreadableRecordIsNeverOverwritten(t *testing.T) {
@@ -275,7 +275,7 @@ func TestFunctionStartsBeforeMuster(t *testing.T) {
 		if status, body := r.get("/readyz"); status != 503 || !strings.Contains(body, "the registry does not reply") {
 			t.Errorf("/readyz is %d: %s", status, body)
 		}
-		w.serveBuiltIn(dial.Flags{NATS: server.URL()})
+		w.serveBuiltIn(dial.Flags{NATS: server.URL()}, wire.Declare)
 		r.waitReady()
 		w.expect(`{"value":1}`, "count.add.k", by(1))
 	})

@@ -183,7 +183,7 @@ func TestFailedReactionCanBeReplayedAfterAFix(t *testing.T) {
 		start(w, watcher(false))
 		w.replay(m)
 		w.await(`"value":2}`, "watcher.view.agents")
-	})
+	}, wire.Declare)
 }
 
 func TestReactionToAnUnknownKindIsNotReady(t *testing.T) {

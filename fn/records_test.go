@@ -232,7 +232,7 @@ func TestIdleRecordsExpire(t *testing.T) {
 		w.expect(`{"value":2}`, "count.view.k0", "")
 		w.expect(`{"value":5}`, "count.view.k2", "")
 		time.Sleep(13 * time.Minute)
-		if left := w.messages("KV_muster_fn_count", ">"); len(left) != 1 || !strings.HasSuffix(left[0].Subject, ".corrupt") {
+		if left := w.stored("count"); len(left) != 1 || !strings.HasSuffix(left[0].Subject, ".corrupt") {
 			t.Errorf("%d messages are left", len(left))
 		}
 		w.expect(`"key":"corrupt"`, "count.list", "")

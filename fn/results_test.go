@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"muster/client"
 	"muster/fn"
 	"muster/wire"
 )
@@ -172,7 +171,7 @@ func TestASendReportsItsReply(t *testing.T) {
 		if e := w.messages("MUSTER_FN_count", ">")[0]; e.Header.Get(wire.HeaderCEAuthID) != "trigger:/muster/fn/shop" || e.Header.Get(wire.HeaderCESubject) != "::1" {
 			t.Errorf("the target's event has %v", e.Header)
 		}
-	})
+	}, wire.Declare)
 }
 
 // H4: the old replica is the preferred writer, and gets most of the work that only the new one knows.
@@ -261,37 +260,6 @@ func TestAFailureLeavesStatusOnceAnotherReplicaHasSucceeded(t *testing.T) {
 		time.Sleep(time.Minute)
 		if s := w.status("count"); s.Replicas != 2 || len(s.Problems) > 0 {
 			t.Errorf("status: %+v", s)
-		}
-	})
-}
-
-// The test puts the bucket back to the state before a timer fired, as a restore does.
-func TestWorkThatIsRepeatedAfterARestoreKeepsItsIDs(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		ids := make(chan string, 2)
-		f := newCounter("count", func(c *fn.Call, _ *counter, _ add) error { c.SetTimer("t", time.Minute, "first", nil); return nil })
-		fn.Private(f, "first", func(c *fn.Call, _ *counter, _ struct{}) error { c.Send("count.second", nil, c.Key); return nil })
-		fn.Private(f, "second", func(c *fn.Call, _ *counter, _ struct{}) error { c.Effect("charge", nil); return nil })
-		fn.Effect(f, "charge", func(_ context.Context, id, _ string, _ struct{}) error { ids <- id; return nil })
-		r := start(w, f)
-		w.expect("{}", "count.do.k", by(1))
-		backup := w.messages("KV_muster_fn_count", "$KV.muster_fn_count._timer.k.t")
-		time.Sleep(11 * time.Minute) // longer than JetStream remembers the ids of triggers
-		r.stop()
-		bucket, err := w.js.Stream(t.Context(), "KV_muster_fn_count")
-		must(t, err)
-		must(t, bucket.Purge(t.Context()))
-		time.Sleep(time.Minute)
-		_, err = w.js.Publish(t.Context(), backup[0].Subject, backup[0].Data)
-		must(t, err)
-		start(w, f)
-		w.eventually("the effect runs again", func() bool { return len(ids) == 2 })
-		if first, second := <-ids, <-ids; first != second {
-			t.Errorf("the effect had the ids %s and %s", first, second)
-		}
-		// The key never had a record, so nothing was deleted.
-		if page, err := client.Registry(w.nc).History(t.Context(), "count", wire.FunctionHistoryQuery{}); err != nil || len(page.Changes) > 0 {
-			t.Errorf("the history is %+v, %v", page, err)
 		}
 	})
 }

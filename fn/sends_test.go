@@ -49,7 +49,7 @@ func TestSendsReachCustomAndBuiltInFunctions(t *testing.T) {
 		}
 		w.expect("{}", "both.do.h1", by(2e6))
 		w.awaitDeadLetter("count.add.h1", "TooHigh", "too high")
-	})
+	}, wire.Declare)
 }
 
 // A group commit may hold more sends and timers than fit in one atomic batch.
@@ -152,7 +152,7 @@ func idleFor(t *testing.T, d time.Duration, before, after func(w *world)) {
 		server := natstest.StartOne(t)
 		for i, phase := range []func(*world){before, after} {
 			w := newWorld(t, server, natstest.Connect(t, server.URL()))
-			stop := w.serveBuiltIn(dial.Flags{NATS: server.URL()})
+			stop := w.serveBuiltIn(dial.Flags{NATS: server.URL()}, wire.Declare)
 			if phase(w); i == 0 {
 				stop()
 				w.nc.Close()

@@ -166,7 +166,7 @@ func TestFunctionsLeaveSpaceForOtherRecords(t *testing.T) {
 		const storage = 1 << 30
 		node := natstest.StartOne(t, natstest.With(func(o *server.Options) { o.JetStreamMaxStore = storage }))
 		w := newWorld(t, node, natstest.Connect(t, node.URL()))
-		w.serveBuiltIn(dial.Flags{NATS: node.URL()})
+		w.serveBuiltIn(dial.Flags{NATS: node.URL()}, wire.Declare)
 		start(w, newNotes("notes"))
 		reserveUpTo := func(name string, bytes int64) {
 			account, err := w.js.AccountInfo(t.Context())

@@ -111,7 +111,7 @@ func TestReplicaLoadsAllTimersWhateverTheRegistryDoes(t *testing.T) {
 					w.expect(`"value":1}`, "count.view."+key(i), "")
 				}
 				w.expect("RecordNotFound", "count.view.cancelled", "")
-				w.awaitDeadLetter("count_jobs.unreadable_entry.for.3", wire.CorruptRecord, "_timer.unreadable")
+				w.awaitDeadLetter("count_jobs.unreadable_entry.for.4", wire.CorruptRecord, "_timer.unreadable")
 			})
 		})
 	}

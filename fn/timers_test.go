@@ -136,7 +136,7 @@ func TestUnreadableTimerIsPreservedAsADeadLetter(t *testing.T) {
 		start(w, newScheduler(nil))
 		_, err := w.js.Publish(t.Context(), "$KV.muster_fn_count._timer.k.t", []byte("junk"))
 		must(t, err)
-		if m := w.awaitDeadLetter("count_jobs.unreadable_entry.for.1", wire.CorruptRecord, "_timer.k.t"); string(m.Data) != `{"value":"anVuaw=="}` {
+		if m := w.awaitDeadLetter("count_jobs.unreadable_entry.for.2", wire.CorruptRecord, "_timer.k.t"); string(m.Data) != `{"value":"anVuaw=="}` {
 			t.Errorf("the dead letter holds %s", m.Data)
 		}
 	})

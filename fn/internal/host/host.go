@@ -6,6 +6,7 @@
 //
 //	<key>                a record
 //	_done.<id>           an effect or a send whose outcome is in the outbox, or was (awaited.go)
+//	_ids.seed            the secret from which ids are derived (ids.go)
 //	_schedule.<id>       the next tick of a schedule (schedules.go)
 //	_out.<id>            the sends and effects of one request, until they are published (outbox.go)
 //	_timer.<key>.<name>  a timer (timers.go)
@@ -44,8 +45,9 @@ type host struct {
 	log     *slog.Logger
 	tracer  spec.Tracer // nil if tracing is off
 
-	preferred atomic.Bool   // this replica does the background work
-	lastWrite atomic.Uint64 // a recent revision that this replica has written
+	preferred atomic.Bool            // this replica does the background work
+	lastWrite atomic.Uint64          // a recent revision that this replica has written
+	seed      atomic.Pointer[string] // nil until it is loaded
 	problems  problems
 
 	outboxWake chan struct{}
@@ -84,7 +86,7 @@ func (h *host) function(version string) spec.Function {
 	f.Ops, f.PrivateOps = h.ops()
 	f.Jobs, f.Preferred, f.Postponed = h.jobs(), h.preferred.Store, h.postponed
 	f.Tasks = []func(context.Context){
-		h.relay, h.timers.follow, h.timers.run, h.runSchedules, h.expire, h.checkRecords, h.space.run, h.sources.run,
+		h.relay, h.timers.follow, h.timers.run, h.runSchedules, h.expire, h.checkRecords, h.awaitSeed, h.space.run, h.sources.run,
 		func(ctx context.Context) { h.publishDefinition(ctx, f) },
 	}
 	for _, r := range h.reactions {

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/base32"
 	"maps"
 	"reflect"
 	"slices"
@@ -51,27 +49,20 @@ func (r encodedReply) AppendJSON(b []byte) []byte { return append(b, r...) }
 
 // serve runs a request or a trigger without blocking.
 func (h *host) serve(ctx context.Context, op *core.Op, r core.Request, respond func(any, error)) {
-	var cause string
-	if op.Kind == core.Private {
-		cause = r.Origin.Cause
+	in := core.Input{Key: r.Key, Hops: r.Origin.Hops, Caller: r.Caller, Trace: r.Origin.Trace}
+	switch {
+	case op.Kind == core.Private:
+		in.ID = runID(r.Origin.Cause)
+	case (r.Origin.Trigger || r.Origin.Lasting) && r.Origin.MemoKey != "":
+		in.ID = h.seededID(r.Origin.MemoKey + r.Origin.Digest)
+	default: // a caller may use a request id again once it has expired
+		in.ID = rand.Text()
 	}
-	in := core.Input{Key: r.Key, ID: runID(cause), Hops: r.Origin.Hops, Caller: r.Caller, Trace: r.Origin.Trace}
 	if op.Kind == core.ReadOnly {
 		go func() { respond(h.read(ctx, op, in, r.Body)) }()
 	} else {
 		h.change(ctx, op, in, r, respond)
 	}
-}
-
-// runID returns the id of a handler's run. It is derived from cause, the id of one of the function's own
-// messages or timers, so that a run that is repeated after a restore gives its effects the same ids. If cause
-// is "", the id is random: a caller who could guess it could make the handler's sends look like repeats.
-func runID(cause string) string {
-	if cause == "" {
-		return rand.Text()
-	}
-	sum := sha256.Sum256([]byte(cause))
-	return base32.StdEncoding.EncodeToString(sum[:])[:26]
 }
 
 func (h *host) read(ctx context.Context, op *core.Op, in core.Input, body []byte) (encodedReply, error) {

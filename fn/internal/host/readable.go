@@ -68,6 +68,7 @@ func (h *host) checkOnce(ctx context.Context, limit time.Duration) bool {
 	defer cancel()
 	sample, err := h.sample(ctx)
 	if err == nil {
+		h.loadSeed(ctx) // before the replica is ready
 		h.readable.result.Store(new(commonProblem(h.def, sample)))
 	}
 	return err == nil

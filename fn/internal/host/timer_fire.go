@@ -103,11 +103,11 @@ func (h *host) runOp(ctx context.Context, d due) (isStored bool, err error) {
 	if err := op.Check(d.Body); err != nil {
 		return false, errOtherBuild("rejects the request for %s: %s", d.Op, wire.AsError(err).Message)
 	}
-	var cause string
-	if strings.HasPrefix(d.by, byTimer) { // anyone can guess the id of a tick
-		cause = d.ID
+	in := core.Input{Key: d.key, ID: runID(d.ID), Hops: d.Hops, Trace: d.Trace}
+	if !strings.HasPrefix(d.by, byTimer) {
+		h.loadSeed(ctx)
+		in.ID = h.seededID(d.ID)
 	}
-	in := core.Input{Key: d.key, ID: runID(cause), Hops: d.Hops, Trace: d.Trace}
 	origin, runs := store.Origin{By: d.by, Cause: d.ID, Hops: d.Hops, Trace: d.Trace}, 0
 	result, err := h.records.UpdateAlone(ctx, wire.EscapeKey(d.key), origin, func(record *core.Record, at store.Position) (v store.Decision, err error) {
 		// A conflict may have been on the timer, in which case no further attempt could succeed.
