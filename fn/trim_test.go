@@ -54,7 +54,7 @@ func TestTrimmingWaitsForTheEventsStream(t *testing.T) {
 			t.Errorf("%d revisions are left, but 25 have no event", w.revisions("k"))
 		}
 		limitEvents(-1, jetstream.DiscardOld)
-		w.eventually("the key is trimmed", func() bool { return len(w.stored("notes")) == 2 })
+		w.eventually("the key is trimmed", func() bool { return w.streamInfo(notesBucket).State.Msgs == 3 }) // with the seed
 		w.checkEvents(30)
 	})
 }
