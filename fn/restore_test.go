@@ -82,6 +82,13 @@ func TestWorkThatIsRepeatedAfterARestoreKeepsItsIDs(t *testing.T) {
 			}
 		}
 
+		// A tick that is due by now is new, although it runs together with the one that is repeated.
+		time.Sleep(time.Hour)
+		restore(backup)
+		if later := serve(func(*world) {})["tick"]; later == "" || later == first["tick"] {
+			t.Errorf("the effect of a later tick has the id %q", later)
+		}
+
 		// The ids depend on a secret, so nobody can compute them from the trigger.
 		restore(t.TempDir())
 		if other := serve(buy)["trigger"]; other == "" || other == first["trigger"] {

@@ -105,8 +105,9 @@ func (h *host) runOp(ctx context.Context, d due) (isStored bool, err error) {
 	}
 	in := core.Input{Key: d.key, ID: runID(d.ID), Hops: d.Hops, Trace: d.Trace}
 	if !strings.HasPrefix(d.by, byTimer) {
+		// A late tick stands for all that are due. The next tick identifies the latest of them.
 		h.loadSeed(ctx)
-		in.ID = h.seededID(d.ID)
+		in.ID = h.seededID(string(d.next.Value))
 	}
 	origin, runs := store.Origin{By: d.by, Cause: d.ID, Hops: d.Hops, Trace: d.Trace}, 0
 	result, err := h.records.UpdateAlone(ctx, wire.EscapeKey(d.key), origin, func(record *core.Record, at store.Position) (v store.Decision, err error) {
