@@ -183,10 +183,18 @@ func (n *Node) enrol(ctx context.Context, key string, r users.EnrolRequest) (rep
 		return reply, err
 	}
 	var user users.User
-	seq, err := n.log.commit(ctx, true, func(d *users.Directory) (c users.Change, err error) {
+	decide := func(d *users.Directory) (c users.Change, err error) {
 		user, c, err = d.Enrol(r, key, hasRecords, time.Now().UTC())
 		return c, err
-	})
+	}
+	seq, err := n.log.commit(ctx, true, decide)
+	// A leader of the log that is cut off answers reads for a while, without the newest tokens.
+	if err != nil && users.AsRefusal(err).Reason == users.TokenUnknown {
+		if !n.awaitCurrent() {
+			return reply, fmt.Errorf("node %s has no contact with a majority of the nodes, so it cannot check a new token", n.self().name())
+		}
+		seq, err = n.log.commit(ctx, true, decide)
+	}
 	if err == nil {
 		n.recordUsersOp(ctx, key, "user.enrol", users.TokenPrefix+user.Token, key, nil)
 	} else if users.AsRefusal(err).Reason != users.Unavailable { // anyone can send this request
