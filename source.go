@@ -17,9 +17,9 @@ import (
 //go:embed client/*[^t].go client/*[^s]t.go
 //go:embed fn/*[^t].go
 //go:embed fn/fntest/*[^t].go fn/fntest/fntest.go
-//go:embed fn/internal/core/*[^t].go fn/internal/core/*[^s]t.go
-//go:embed fn/internal/host/*[^t].go fn/internal/host/*[^s]t.go fn/internal/host/host.go
-//go:embed fn/internal/source/*[^t].go
+//go:embed internal/fn/core/*[^t].go internal/fn/core/*[^s]t.go
+//go:embed internal/fn/host/*[^t].go internal/fn/host/*[^s]t.go internal/fn/host/host.go
+//go:embed internal/fn/source/*[^t].go
 //go:embed internal/cron/*[^t].go
 //go:embed internal/ctxtime/*[^t].go
 //go:embed internal/custom/*[^t].go

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"time"
 
-	"muster/fn/internal/core"
+	"muster/internal/fn/core"
 	"muster/wire"
 )
 

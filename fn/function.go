@@ -5,8 +5,8 @@ import (
 	"os"
 	"time"
 
-	"muster/fn/internal/core"
-	"muster/fn/internal/host"
+	"muster/internal/fn/core"
+	"muster/internal/fn/host"
 	"muster/wire"
 )
 

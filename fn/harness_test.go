@@ -23,9 +23,9 @@ import (
 
 	"muster/client"
 	"muster/fn"
-	"muster/fn/internal/core"
-	"muster/fn/internal/host"
 	"muster/internal/dial"
+	"muster/internal/fn/core"
+	"muster/internal/fn/host"
 	"muster/internal/network"
 	"muster/internal/server/builtin"
 	"muster/runtime"

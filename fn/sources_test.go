@@ -17,8 +17,8 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/perms"
 	"muster/fn"
-	"muster/fn/internal/core"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
 	"muster/wire"
 )
 

@@ -15,10 +15,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"muster/client"
-	"muster/fn/internal/core"
-	"muster/fn/internal/host"
 	"muster/internal/custom"
 	"muster/internal/dial"
+	"muster/internal/fn/core"
+	"muster/internal/fn/host"
 	"muster/internal/parallel"
 	"muster/internal/server/builtin"
 	"muster/runtime"

@@ -8,8 +8,8 @@ import (
 
 	"github.com/go-json-experiment/json"
 
-	"muster/fn/internal/core"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
 	"muster/wire"
 )
 

@@ -23,9 +23,9 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/fn"
-	"muster/fn/internal/core"
 	"muster/internal/custom"
 	"muster/internal/exact"
+	"muster/internal/fn/core"
 	"muster/wire"
 )
 

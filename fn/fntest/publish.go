@@ -1,6 +1,6 @@
 package fntest
 
-import "muster/fn/internal/source"
+import "muster/internal/fn/source"
 
 // Publish passes a message on an application's subject to the op that subscribes to it. in is the
 // op's request, or a structured CloudEvent that holds it. Every call counts as a new message.

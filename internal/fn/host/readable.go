@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"muster/fn/internal/core"
 	"muster/internal/ctxtime"
+	"muster/internal/fn/core"
 	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/runtime/store"

@@ -10,9 +10,9 @@ import (
 
 	"github.com/go-json-experiment/json"
 
-	"muster/fn/internal/core"
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
 	"muster/runtime/backoff"
 	"muster/runtime/store"
 	"muster/wire"

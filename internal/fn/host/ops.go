@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"muster/fn/internal/core"
+	"muster/internal/fn/core"
 	"muster/internal/parallel"
 	"muster/runtime/spec"
 	"muster/runtime/store"

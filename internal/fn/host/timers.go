@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"muster/fn/internal/core"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
 	"muster/runtime/backoff"
 	"muster/runtime/spec"
 	"muster/runtime/store"

@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"muster/fn/internal/core"
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
 	"muster/internal/health"
 	"muster/internal/reserve"
 	"muster/runtime/server"

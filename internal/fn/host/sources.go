@@ -14,10 +14,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"muster/fn/internal/core"
-	"muster/fn/internal/source"
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
+	"muster/internal/fn/source"
 	"muster/internal/parallel"
 	"muster/internal/scan"
 	"muster/runtime/server"

@@ -9,9 +9,9 @@ import (
 
 	"github.com/go-json-experiment/json"
 
-	"muster/fn/internal/core"
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"strings"
 
-	"muster/fn/internal/core"
+	"muster/internal/fn/core"
 	"muster/runtime/otlp"
 	"muster/runtime/spec"
 	"muster/wire"

@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
-	"muster/fn/internal/core"
+	"muster/internal/fn/core"
 	"muster/runtime/store"
 	"muster/wire"
 )

@@ -19,9 +19,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
-	"muster/fn/internal/core"
 	"muster/internal/custom"
 	"muster/internal/dial"
+	"muster/internal/fn/core"
 	"muster/internal/gctune"
 	"muster/runtime"
 )

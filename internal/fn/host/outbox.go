@@ -11,9 +11,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
-	"muster/fn/internal/core"
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
 	"muster/internal/parallel"
 	"muster/runtime/backoff"
 	"muster/runtime/server"

@@ -27,8 +27,8 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
-	"muster/fn/internal/core"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
 	"muster/internal/scan"
 	"muster/runtime"
 	"muster/runtime/spec"

@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"muster/fn/internal/core"
+	"muster/internal/fn/core"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"muster/fn/internal/core"
 	"muster/internal/ctxtime"
+	"muster/internal/fn/core"
 	"muster/internal/parallel"
 	"muster/runtime/store"
 	"muster/wire"

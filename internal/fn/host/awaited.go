@@ -7,9 +7,9 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"muster/fn/internal/core"
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
 	"muster/runtime/backoff"
 	"muster/runtime/spec"
 	"muster/runtime/store"

@@ -10,8 +10,8 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"muster/fn/internal/core"
 	"muster/internal/custom"
+	"muster/internal/fn/core"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
