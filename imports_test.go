@@ -35,7 +35,8 @@ const (
 		edge/sled/distribution.go edge/sled/trial.go`
 	sharedByCommands = `cmd/muster/cli cmd/muster/connection cmd/muster/screen cmd/muster/glance cmd/muster/board/...
 		cmd/muster/call/*/... cmd/muster/internal/cmdline cmd/muster/internal/progress cmd/muster/internal/prompt
-		cmd/muster/internal/ship cmd/muster/internal/caller cmd/muster/internal/cmdio cmd/muster/internal/precheck `
+		cmd/muster/internal/ship cmd/muster/internal/caller cmd/muster/internal/cmdio cmd/muster/internal/precheck
+		cmd/muster/internal/module cmd/muster/internal/jstest `
 	outsideCmd = "... !cmd/... "
 )
 

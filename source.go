@@ -18,6 +18,8 @@ import (
 //go:embed fn/*[^t].go
 //go:embed fn/fntest/*[^t].go fn/fntest/fntest.go
 //go:embed internal/fn/core/*[^t].go internal/fn/core/*[^s]t.go
+//go:embed internal/fn/fetch/*[^t].go
+//go:embed internal/fn/protocol/*[^t].go
 //go:embed internal/fn/host/*[^t].go internal/fn/host/*[^s]t.go internal/fn/host/host.go
 //go:embed internal/fn/source/*[^t].go
 //go:embed internal/cron/*[^t].go

@@ -37,7 +37,13 @@ func (c *Call) Send(op string, body any, key ...string) { c.call.Send(op, body, 
 // Effect queues the [Effect] with the given name.
 func (c *Call) Effect(name string, body any) { c.call.Effect(name, body, c.replyTo) }
 
-// ReplyTo returns a Call whose effects and sends report back to this record:
+// Fetch queues an HTTP request to one of the [Function.Origins]. Muster makes it like an [Effect], with the
+// header Idempotency-Key, and follows no redirect. A status from 200 to 299 is a success, and
+// [Call.ReplyTo] gets the [wire.FetchResponse]. Muster retries 408, 429 and those from 500. Any other
+// status is a final failure.
+func (c *Call) Fetch(request wire.Fetch) { c.call.Fetch(request, c.replyTo) }
+
+// ReplyTo returns a Call whose effects, fetches and sends report back to this record:
 //
 //	c.ReplyTo("paid", "declined").Effect("charge", in)
 //
@@ -58,6 +64,8 @@ type Failure struct {
 	// is false for an error with a status below 500.
 	Unknown bool            `json:"unknown,omitzero"`
 	Request json.RawMessage `json:"request,omitzero"` // the body of the effect or the send
+	// Response is set for a fetch that has failed with the code FetchRefused.
+	Response *wire.FetchResponse `json:"response,omitzero"`
 }
 
 // SetTimer requests an op of this function, such as "release", on this record after a delay. It

@@ -28,7 +28,8 @@
 //
 //   - [Call.Send] requests an op of this or another function.
 //   - [Call.SetTimer] requests an op on the same record later.
-//   - [Call.Effect] runs code that may do I/O; see [Effect].
+//   - [Call.Fetch] makes an HTTP request.
+//   - [Call.Effect] runs code that may do any I/O, which a hosted function cannot; see [Effect].
 //   - [Call.ReplyTo] returns the outcome of a send or an effect to a [Private] op.
 //
 // Besides callers, [Function.Schedule], [Function.Subscribe] and [Function.Webhook] request ops, and [On]

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"muster/internal/fn/core"
-	"muster/internal/fn/host"
 	"muster/wire"
 )
 
@@ -114,12 +113,22 @@ func (f *Function[R]) Expire(after time.Duration) { f.def.SetExpiry(after) }
 // NATS user may not send to them is not ready.
 func (f *Function[R]) Sends(ops ...string) { f.def.AddSends(ops) }
 
+// Origins declares the origins that [Call.Fetch] reaches, such as "https://api.example.org".
+func (f *Function[R]) Origins(origins ...string) { f.def.AddOrigins(origins) }
+
+// Secrets declares the Muster secrets that [Call.Fetch] puts in headers. A replica that no node hosts takes
+// the secret api-key from the variable MUSTER_SECRET_API_KEY.
+func (f *Function[R]) Secrets(names ...string) { f.def.AddSecrets(names) }
+
 // Main serves f until the process gets SIGINT or SIGTERM, finishes the requests in flight, and exits.
 // It parses the flags of package flag, to which it adds the connection flags of the muster command.
-func (f *Function[R]) Main() { os.Exit(host.Main(f.def)) }
+// In a module that `muster function deploy` has built, it serves the node that hosts it.
+func (f *Function[R]) Main() { os.Exit(serve(f.def)) }
 
 func (f *Function[R]) definition() *core.Function { return f.def }
+func (f *Function[R]) replace(def *core.Function) { f.def = def }
 
 func init() {
 	core.Of = func(f any) *core.Function { return f.(interface{ definition() *core.Function }).definition() }
+	core.Replace = func(f any, def *core.Function) { f.(interface{ replace(*core.Function) }).replace(def) }
 }

@@ -39,6 +39,10 @@ type Options struct {
 	// registry creates.
 	Custom bool
 
+	// Hosted means that the process has many buses, one for each custom function that it hosts, and that its
+	// NATS server does not limit subscriptions.
+	Hosted bool
+
 	// Disk, if set, returns the state of the disk of the NATS server in this process, for the
 	// replica's health report.
 	Disk func() health.Disk
@@ -86,6 +90,7 @@ func Connect(o Options) (*Bus, error) {
 	l.Custom = o.Custom
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)
 	b.budget.link, b.budget.dial, b.budget.name = l, o.Dial, o.Name+" (limit check)"
+	b.budget.isHosted = o.Hosted
 	b.account.SetMaxFileStore(o.MaxFileStore)
 	if err := l.Dial(o.Name, o.Dial); err != nil {
 		return nil, err

@@ -56,6 +56,9 @@ type Service struct {
 	stopSteering func() // nil unless the replica has a router
 	steering     sync.WaitGroup
 
+	unsubscribed     chan struct{} // see [Service.Unsubscribed]
+	markUnsubscribed func()
+
 	handlers      sync.WaitGroup   // running request handlers
 	workers       sync.WaitGroup   // background goroutines
 	inFlight      atomic.Int64     // admitted requests
@@ -82,7 +85,8 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	}
 	declared := fn
 	fn = spec.WithSchema(fn)
-	s := &Service{fn: fn, declared: declared, path: fn.Path(), bus: b, log: b.link.Log.With("function", fn.Name), metrics: newMetrics(reg, fn), deadlines: newDeadlineTracker()}
+	s := &Service{fn: fn, declared: declared, path: fn.Path(), bus: b, log: b.link.Log.With("function", fn.Name), metrics: newMetrics(reg, fn), deadlines: newDeadlineTracker(), unsubscribed: make(chan struct{})}
+	s.markUnsubscribed = sync.OnceFunc(func() { close(s.unsubscribed) })
 	for _, task := range fn.Tasks {
 		s.workers.Go(func() { task(b.link.Feeding) }) // Stop cancels the Feeding context
 	}
@@ -225,6 +229,10 @@ func (s *Service) addEndpoint(op *Op) error {
 // outlives the callback must not touch the Request. Replies are published on the connection
 // instead.
 func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []byte, header nats.Header) {
+	s.receiveAt(time.Now(), op, m, subject, reply, data, header)
+}
+
+func (s *Service) receiveAt(arrived time.Time, op *Op, m *opMetrics, subject, reply string, data []byte, header nats.Header) {
 	// Drop the message unless its reply subject is an inbox. Any other message has no waiting
 	// caller: it was a plain publish or was delivered by a stream. Its reply subject may even
 	// belong to a stream, which would store the reply.
@@ -237,7 +245,6 @@ func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []by
 		m = s.metrics[op.Name]
 	}
 	m.requests.Add(1)
-	arrived := time.Now()
 	// After a stall, backdate requests with side effects to the earliest time at which they may
 	// have been sent, so that they are rejected if their deadline has passed. Reads are harmless,
 	// so they are served in case the caller is still waiting.
@@ -328,6 +335,9 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 	// A subscription counts as drained when its last message is dequeued, which is slightly before
 	// receive has added that message to s.handlers. Pause, so that s.handlers.Wait covers it.
 	ctxtime.Sleep(ctx, 25*time.Millisecond)
+	for _, s := range services {
+		s.markUnsubscribed()
+	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

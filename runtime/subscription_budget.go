@@ -21,6 +21,8 @@ type subscriptionBudget struct {
 	dial func(...nats.Option) (*nats.Conn, error)
 	name string // of the temporary connection
 
+	isHosted bool // see [Options.Hosted]
+
 	mu         sync.Mutex
 	weight     int       // sum of the weights of all ops that get extra subscriptions
 	held       int       // extra subscriptions of all functions
@@ -33,6 +35,8 @@ type subscriptionBudget struct {
 const (
 	// maxExtraSubscriptions limits the extra subscriptions of a replica, however many ops it serves.
 	maxExtraSubscriptions = 8000
+	// hostedSubscriptions is that limit for a replica that shares its node with many others.
+	hostedSubscriptions = 600
 	// reservedSubscriptions are left free for the watches and scans that a replica starts later.
 	reservedSubscriptions = 400
 	measureRetryDelay     = 10 * time.Second
@@ -58,6 +62,9 @@ func (b *subscriptionBudget) addHeld(n int) {
 func (b *subscriptionBudget) limit(measured func()) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.isHosted {
+		return hostedSubscriptions * hotWeight / max(b.weight, 1)
+	}
 	connection := b.link.Changes.Load()
 	if b.connection != connection {
 		if !b.measuring && time.Now().After(b.retryAt) {

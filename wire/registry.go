@@ -25,6 +25,8 @@ type CustomFunction struct {
 	Bytes    int64     `json:"bytes"`              // size of the function's bucket
 	MaxBytes int64     `json:"max_bytes"`          // the bucket's limit; 0 for none
 	Problems []string  `json:"problems"`           // empty if the function is running and healthy
+
+	Deployment *Deployment `json:"deployment,omitzero"` // only in [FunctionStatus], if the nodes host the function
 }
 
 // States of a custom function.

@@ -42,8 +42,8 @@ var helpGroups = []helpGroup{
 		{"login", "Enrol with a token, and save a NATS context"},
 	}},
 	{"Functions", []helpLine{
-		{"new", "Create a Go module for your own function"},
-		{"function", "List, inspect and retire your own functions"},
+		{"new", "Create your own function, in JavaScript, TypeScript or Go"},
+		{"function", "Deploy, inspect and retire your own functions"},
 		{"call", "Send one request and print the reply"},
 		{"registry", "Call the registry, which keeps track of those functions"},
 		{"dead", "List, show, replay and discard triggers that failed"},

@@ -46,8 +46,8 @@ type commands struct {
 	User     admin.User       `cmd:"" help:"Manage the users of muster server."`
 	Login    admin.Login      `cmd:"" help:"Enrol with a token, and save a NATS context."`
 	Backup   admin.Backup     `cmd:"" help:"Write all of Muster's data to one file, while it keeps running."`
-	New      scaffold.Command `cmd:"" help:"Create a Go module for your own function."`
-	Function function.Command `cmd:"" folded:"" help:"Inspect and retire your own functions."`
+	New      scaffold.Command `cmd:"" help:"Create your own function, in JavaScript, TypeScript or Go."`
+	Function function.Command `cmd:"" folded:"" help:"Deploy, inspect and retire your own functions."`
 	Status   status.Command   `cmd:"" help:"Summarize the fleet's health on one screen."`
 	Register register.Command `cmd:"" help:"Keep a program registered as a backend of a service."`
 	Call     call.Command     `cmd:"" help:"Send one request and print the reply."`

@@ -14,6 +14,8 @@ package fntest
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"reflect"
 	"slices"
 	"strconv"
@@ -40,6 +42,8 @@ type Runner[R any] struct {
 	// OnDeadLetter, if not nil, gets the error of each send, timer, effect or reaction that fails.
 	// Nothing is retried.
 	OnDeadLetter func(error)
+	// OnFetch answers each [fn.Call.Fetch]. Without it, a fetch fails the test.
+	OnFetch func(wire.Fetch) wire.FetchResponse
 
 	t       testing.TB
 	def     *core.Function
@@ -68,10 +72,18 @@ func New[R any](t testing.TB, f *fn.Function[R]) *Runner[R] {
 	if err := def.Err(); err != nil {
 		t.Fatal(err)
 	}
-	return &Runner[R]{
+	r := &Runner[R]{
 		Now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC),
 		t:   t, def: def, records: map[string]core.Record{}, changed: map[string]time.Time{}, timers: map[timerID]*core.Timer{},
 	}
+	def.Fetcher = func(_ context.Context, _ string, request wire.Fetch) (wire.FetchResponse, error) {
+		if r.OnFetch == nil {
+			t.Errorf("the function fetches %s, and the test has not said what the response is", request.URL)
+			return wire.FetchResponse{}, errors.New("there is no response")
+		}
+		return r.OnFetch(request), nil
+	}
+	return r
 }
 
 // Call requests an op, and returns its reply. The error is a [*wire.Error] that wraps the handler's
@@ -128,6 +140,9 @@ func (r *Runner[R]) Record(key string) (record R, exists bool) {
 func Put[T, R any](r *Runner[R], key string, version int, record T) {
 	r.t.Helper()
 	decoded, err := r.def.Decode(core.WithVersion(encode(r.t, record), version))
+	if err == nil {
+		decoded, err = r.def.Current(decoded)
+	}
 	if err != nil {
 		r.t.Fatalf("the record of %s cannot be decoded: it %v", key, err)
 	}

@@ -54,7 +54,10 @@ func newFunction(deps Deps) *function {
 	if bus := deps.Bus; bus != nil {
 		f.bucket = bus.Bucket(spec.Files)
 		f.records = runtime.Store(f.bucket, codec)
-		f.holders = references.Holders{Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted), Reports: bus.Bucket(spec.Reported)}
+		f.holders = references.Holders{
+			Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted), Reports: bus.Bucket(spec.Reported),
+			Deployments: bus.Bucket(spec.Deployments),
+		}
 	}
 	return f
 }

@@ -54,6 +54,8 @@ func (e *entry) record(r custom.Report, now time.Time) error {
 	return nil
 }
 
+const noReplica = "no replica reports; check its process and its host"
+
 // status summarizes the entry, without the function's storage.
 func (e *entry) status(function string, now time.Time) wire.CustomFunction {
 	s := wire.CustomFunction{Function: function, LastSeen: e.LastSeen}
@@ -65,7 +67,7 @@ func (e *entry) status(function string, now time.Time) wire.CustomFunction {
 	s.Versions, s.Problems = slices.Compact(s.Versions), slices.Compact(s.Problems)
 	s.Problems = s.Problems[:min(len(s.Problems), custom.MaxProblems)]
 	if s.Replicas == 0 {
-		s.Problems = []string{"no replica reports; check its process and its host"}
+		s.Problems = []string{noReplica}
 	}
 	return s
 }

@@ -74,7 +74,11 @@ func (r *registry) status(ctx context.Context, req *runtime.Request[struct{}]) (
 	if err := checkName(function); err != nil {
 		return nil, err
 	}
-	summary, err := r.statusOf(ctx, function)
+	states, err := r.hostedStates(ctx, function)
+	if err != nil {
+		return nil, err
+	}
+	summary, err := r.statusOf(ctx, function, states[function])
 	if err != nil {
 		return nil, err
 	} else if summary.Function == "" {
@@ -118,6 +122,8 @@ func assess(s wire.FunctionStatus, oldestLetter uint64) (state, command string) 
 		return state, custom.QuotaCommand(s.Function)
 	case state != wire.FunctionSilent && oldestLetter != 0:
 		return state, fmt.Sprint("muster dead show ", oldestLetter)
+	case s.Deployment != nil:
+		return state, "muster function logs " + s.Function
 	case state != wire.FunctionSilent:
 		return state, "" // its problems say what to do, and muster status would refer back here
 	}

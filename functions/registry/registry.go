@@ -8,7 +8,7 @@
 //   - A custom function reads the events that it reacts to from the registry.
 //   - A replica that has many timers to load gets their due times from the registry.
 //
-// The registry also shows each function's status, history and timers. For operators, it lists, shows,
+// The registry stores the versions and grants of the functions that nodes host. It also shows each function's status, history and timers. For operators, it lists, shows,
 // replays and discards the dead letters of all functions.
 //
 // While no replica of the registry runs, custom functions keep serving requests, but their reactions
@@ -24,6 +24,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/internal/custom"
+	"muster/internal/deployment"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -33,7 +34,8 @@ import (
 
 // Deps holds the registry's dependencies. The zero value describes the function without serving it.
 type Deps struct {
-	Bus *runtime.Bus
+	Bus   *runtime.Bus
+	Nodes deployment.Nodes // nil if this process hosts no functions
 }
 
 type registry struct {
@@ -41,20 +43,24 @@ type registry struct {
 	entries *store.Store[*entry]
 	dead    trigger.DeadLetters
 	now     func() time.Time // by the NATS server's clock
+
+	nodes       deployment.Nodes
+	deployments *store.Store[*deployment.Record]
 }
 
 // New returns the registry function.
 func New(deps Deps) runtime.Function {
-	r := &registry{bus: deps.Bus}
+	r := &registry{bus: deps.Bus, nodes: deps.Nodes}
 	if deps.Bus != nil {
 		bucket := deps.Bus.Bucket(spec.Functions)
 		r.entries, r.now = runtime.Store(bucket, entryCodec), bucket.Now
+		r.deployments = runtime.Store(deps.Bus.Bucket(spec.Deployments), DeploymentCodec)
 		r.dead.JS = deps.Bus.Account().Link().JS
 	}
 	function := []string{"function"}
 	return runtime.Function{
 		Name: wire.Registry, Version: "1.0.0", Description: "keeps track of your own functions", Added: true, Provisions: true, Replays: true,
-		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}},
+		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}, {Bucket: spec.Deployments, Writes: true, Index: true, Added: true}},
 		Keys:    []runtime.Key{definitionKeys},
 		Glance:  &spec.StatusSection{Title: "functions", More: listCommand, Ops: []string{"list", "status", "history", "timers"}, Optional: true, Look: summarize},
 		Ops: slices.Concat([]runtime.Op{
@@ -62,7 +68,7 @@ func New(deps Deps) runtime.Function {
 				Name: "list", Description: "list the custom functions with their replicas and problems", Command: spec.Command{Lists: "function"},
 			}, r.list),
 			runtime.NewOp[struct{}, wire.Unregistered](runtime.Op{
-				Name: "remove", Description: "forget a stopped function and dead-letter its triggers, but keep its records", IDs: function, Changes: true,
+				Name: "remove", Description: "forget a hosted or stopped function and dead-letter its triggers, but keep its records", IDs: function, Changes: true,
 				Codes: []wire.Code{wire.FunctionRunning, wire.RequestIDReused, wire.Contended, wire.CorruptRecord}, Command: spec.Command{Examples: []string{"counter"}},
 			}, r.remove),
 			runtime.NewOp[custom.Report, struct{}](runtime.Op{
@@ -72,8 +78,14 @@ func New(deps Deps) runtime.Function {
 			runtime.NewOp[custom.EventQuery, custom.EventPage](runtime.Op{
 				Name: custom.OpEvents, Description: "read events for a custom function's reaction, or its timers", IDs: []string{"function", "kind"}, Private: true,
 			}, r.events),
-		}, r.deadLetterOps(), r.sendOps(), r.storageOps(), r.definitionOps(), r.sourceOps(), r.inspectOps()),
+		}, r.deadLetterOps(), r.sendOps(), r.storageOps(), r.definitionOps(), r.sourceOps(), r.inspectOps(), r.deploymentOps()),
 	}
+}
+
+// DeploymentCodec is for the nodes too, which store their verdicts on candidates.
+var DeploymentCodec = store.Codec[*deployment.Record]{
+	New: func() *deployment.Record { return &deployment.Record{} }, Decode: deployment.Decode,
+	Encode: (*deployment.Record).Encode, Clone: (*deployment.Record).Clone,
 }
 
 var entryCodec = store.Codec[*entry]{
@@ -94,6 +106,13 @@ func (r *registry) report(ctx context.Context, req *runtime.Request[custom.Repor
 	if err := checkReport(function, report); err != nil {
 		return nil, err
 	}
+	if report.Replica == custom.HostedReplica {
+		// A replica that a removal has overtaken must not bring its consumers back.
+		if stored, err := r.deployments.View(ctx, function); err != nil || !stored.Doc.IsDeployed() {
+			return struct{}{}, err
+		}
+		return struct{}{}, r.afterReport(ctx, function, req)
+	}
 	// Record the report first, so that status shows a function whose storage cannot be created.
 	now := r.now().UTC()
 	_, err := r.entries.Update(ctx, function, store.Origin{}, func(e *entry, _ uint64) (bool, error) { return true, e.record(report, now) })
@@ -108,6 +127,10 @@ func (r *registry) remove(ctx context.Context, req *runtime.Request[struct{}]) (
 	if first, isRetry, err := r.entries.Recall(req.Origin); isRetry || err != nil {
 		return wire.Unregistered{Function: function, Changed: first.Changed}, err
 	}
+	wasHosted, isBack, err := r.undeploy(ctx, function, req.Origin)
+	if err != nil || isBack {
+		return wire.Unregistered{Function: function, Changed: wasHosted}, err
+	}
 	result, err := r.entries.UpdateAlone(ctx, function, req.Origin, func(e *entry, at store.Position) (store.Decision, error) {
 		if len(e.live(r.now())) > 0 {
 			return store.Decision{}, wire.Errorf(wire.FunctionRunning, "function %s has reported within the last %v; stop all its replicas first", function, custom.ReportLifetime)
@@ -116,7 +139,7 @@ func (r *registry) remove(ctx context.Context, req *runtime.Request[struct{}]) (
 			return store.Decision{}, err
 		}
 		// A replica that starts now finds its consumers missing, and has them created again.
-		return store.Decision{Removed: at.Revision != 0}, cmp.Or(r.bus.DeleteConsumers(ctx, function), r.releaseSubjects(ctx, function))
+		return store.Decision{Removed: at.Revision != 0 || wasHosted}, cmp.Or(r.bus.DeleteConsumers(ctx, function), r.releaseSubjects(ctx, function))
 	})
-	return wire.Unregistered{Function: function, Changed: result.Changed}, err
+	return wire.Unregistered{Function: function, Changed: result.Changed || wasHosted}, err
 }

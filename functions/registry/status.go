@@ -25,25 +25,43 @@ func (r *registry) list(ctx context.Context, req *runtime.Request[wire.Page]) (a
 		return nil, err
 	}
 	names, err := r.entries.Keys(ctx)
+	if err == nil && r.nodes != nil {
+		var deployed []string
+		deployed, err = r.deployments.Keys(ctx)
+		names = slices.Compact(slices.Sorted(slices.Values(append(names, deployed...))))
+	}
 	if err != nil {
 		return nil, err
 	}
 	var page wire.CustomFunctions
 	names, page.Next = runtime.CutPage(names, req.Body.After, min(limit, maxPage))
-	page.Functions, err = parallel.Map(ctx, names, r.statusOf)
+	states, err := r.hostedStates(ctx, names...)
+	if err != nil {
+		return nil, err
+	}
+	page.Functions, err = parallel.Map(ctx, names, func(ctx context.Context, function string) (wire.CustomFunction, error) {
+		s, err := r.statusOf(ctx, function, states[function])
+		s.Deployment = nil // a page has no room for it
+		return s, err
+	})
 	page.Functions = slices.DeleteFunc(page.Functions, func(f wire.CustomFunction) bool { return f.Function == "" })
 	return page, err
 }
 
 // statusOf returns the zero value for a function that was just removed.
-func (r *registry) statusOf(ctx context.Context, function string) (s wire.CustomFunction, err error) {
+func (r *registry) statusOf(ctx context.Context, function string, h hosted) (s wire.CustomFunction, err error) {
 	stored, err := r.entries.View(ctx, function)
 	if err != nil && wire.AsError(err).Code == wire.CorruptRecord {
 		return wire.CustomFunction{Function: function, Problems: []string{wire.AsError(err).Message}}, nil
-	} else if err != nil || stored.Revision == 0 {
+	} else if err != nil || stored.Revision == 0 && !h.exists() {
 		return s, err
 	}
 	s = stored.Doc.status(function, r.now())
+	if h.exists() {
+		s.Problems = slices.DeleteFunc(s.Problems, func(problem string) bool { return problem == noReplica })
+		h.addTo(&s, r.now().UTC())
+		s.Versions, s.Problems = slices.Compact(slices.Sorted(slices.Values(s.Versions))), s.Problems[:min(len(s.Problems), custom.MaxProblems)]
+	}
 	s.Problems = append(r.sourceProblems(ctx, function), s.Problems...)
 	stream := wire.BucketStream(custom.Bucket(function))
 	switch info, err := r.bus.Account().Info(ctx, stream); {

@@ -225,7 +225,11 @@ func (r *registry) storeQuota(ctx context.Context, function string, quota int64)
 	} else if info == nil {
 		return wire.Errorf(wire.RecordNotFound, "there is no function %s; check the name, or start the function first", function)
 	}
-	limit, err := limitWithin(quota, reserve.UsageOf(info), storage, len(stored.Doc.live(r.now())) > 0)
+	states, err := r.hostedStates(ctx, function)
+	if err != nil {
+		return err
+	}
+	limit, err := limitWithin(quota, reserve.UsageOf(info), storage, len(stored.Doc.live(r.now())) > 0 || states[function].exists())
 	if err != nil {
 		return err
 	}
@@ -243,7 +247,7 @@ func limitWithin(quota int64, bucket reserve.Usage, storage int64, isRunning boo
 	case (health.Quota{Used: bucket.Bytes, Limit: quota}).NearlyFull():
 		return 0, wire.Invalid("bytes", "the function's bucket holds %s, and would be nearly full; choose a higher quota", health.FormatBytes(bucket.Bytes))
 	case isRunning:
-		return 0, wire.Errorf(wire.FunctionRunning, "the function has reserved more than %s, and has reported within the last %v; stop all its replicas first",
+		return 0, wire.Errorf(wire.FunctionRunning, "the function has reserved more than %s, and is deployed or has reported within the last %v; remove it, or stop all its replicas, first",
 			health.FormatBytes(quota), custom.ReportLifetime)
 	}
 	return quota, nil

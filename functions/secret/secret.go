@@ -56,7 +56,10 @@ func newFunction(deps Deps) *function {
 		f.sealing.list = bus.Replicas
 		f.bucket = bus.Bucket(spec.Secrets)
 		f.records = runtime.Store(f.bucket, codec)
-		f.holders = references.Holders{Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted), Reports: bus.Bucket(spec.Reported)}
+		f.holders = references.Holders{
+			Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted), Reports: bus.Bucket(spec.Reported),
+			Deployments: bus.Bucket(spec.Deployments),
+		}
 		f.users = references.NewUsers(f.holders.Apps, f.holders.Declarations)
 	}
 	return f

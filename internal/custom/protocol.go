@@ -55,6 +55,10 @@ const (
 	MaxText     = 512 // bytes in one string
 )
 
+// HostedReplica is the [Report.Replica] of a replica that a node hosts. The registry asks the nodes about
+// those, and so stores no report of theirs.
+const HostedReplica = "hosted"
+
 // Report is the heartbeat of one replica.
 type Report struct {
 	Replica  string   `json:"replica"` // random id of the process

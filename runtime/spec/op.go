@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/invopop/jsonschema"
+
 	"muster/runtime/payload"
 	"muster/runtime/store"
 	"muster/wire"
@@ -49,6 +51,9 @@ type Op struct {
 	Timeout time.Duration
 	// Validate, if not nil, checks the request's body before it is decoded.
 	Validate func(body []byte) error
+
+	// RequestSchema and ReplySchema, if not nil, are published instead of the schemas of the op's Go types.
+	RequestSchema, ReplySchema *jsonschema.Schema
 
 	// Required rejects a request that lacks a field which its schema lists as required.
 	Required    bool

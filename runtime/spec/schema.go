@@ -50,14 +50,22 @@ func SchemasOf(fn Function) *Schemas {
 	if fn.Custom {
 		s.Description, schemaOf = fn.Description, customSchemaOf
 	}
+	givenOr := func(given *jsonschema.Schema, t reflect.Type, id string, isLenient bool) *jsonschema.Schema {
+		if given == nil {
+			return schemaOf(t, id, isLenient)
+		}
+		named := *given
+		named.Version, named.ID = jsonschema.Version, jsonschema.ID(id)
+		return &named
+	}
 	for _, op := range fn.Ops {
 		s.Ops[op.Name] = OpSchemas{
 			Subject:     wire.Subject(fn.Path(), op.Name, angleBracketed(op.IDs)...),
 			Description: op.Description,
 			Triggerable: op.Triggerable(),
 			Errors:      op.AllCodes(),
-			Request:     schemaOf(op.request, wire.SchemaID(fn.Name, op.Name, "request"), op.Lenient),
-			Reply:       schemaOf(op.reply, wire.SchemaID(fn.Name, op.Name, "reply"), true),
+			Request:     givenOr(op.RequestSchema, op.request, wire.SchemaID(fn.Name, op.Name, "request"), op.Lenient),
+			Reply:       givenOr(op.ReplySchema, op.reply, wire.SchemaID(fn.Name, op.Name, "reply"), true),
 
 			TextKey: op.TextKey, ReadOnly: op.ReadOnly, WebhookSecret: op.WebhookSecret,
 		}

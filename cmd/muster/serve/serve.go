@@ -27,11 +27,15 @@ import (
 	"muster/internal/gctune"
 	"muster/internal/seal"
 	"muster/internal/server/builtin"
+	"muster/internal/server/hosting"
 	"muster/internal/server/ingress"
 	"muster/internal/server/pki"
 	"muster/runtime"
 	"muster/runtime/otlp"
 )
+
+// modulesDir is the directory within --store for the copies of hosted functions' modules.
+const modulesDir = "modules"
 
 // StopWithin is the time limit for a graceful shutdown after SIGTERM.
 const StopWithin = 25 * time.Second
@@ -57,6 +61,7 @@ type process struct {
 	http       *runtime.HTTP
 	metrics    *prometheus.Registry
 	ingress    *ingress.Ingress // nil without --ingress
+	hosting    *hosting.Host    // nil for muster serve
 	flushSpans func()           // exports the trace spans that are still buffered
 	log        *slog.Logger
 }
@@ -69,6 +74,7 @@ type processConfig struct {
 	nodeChecks func() []runtime.Check // readiness of the node of `muster server`; nil for other commands
 	nodes      int                    // the size of that node's cluster
 	key        *seal.Key              // nil to store secrets in clear
+	hosting    *hosting.Host          // nil to host no custom functions
 }
 
 // startProcess connects to NATS, starts the HTTP endpoints and serves the functions. It does not
@@ -95,7 +101,12 @@ func startProcess(ctx context.Context, options runtime.Options, c processConfig,
 		reg.MustRegister(c.dns)
 		log.Info("dns", "address", c.dns.Addr())
 	}
-	p.fns = builtin.Serving(builtin.Process{Bus: bus, Log: log, DNS: c.dns, Enrolled: c.nodeChecks != nil, Key: c.key, Nodes: c.nodes}, c.functions)
+	resources := builtin.Process{Bus: bus, Log: log, DNS: c.dns, Enrolled: c.nodeChecks != nil, Key: c.key, Nodes: c.nodes}
+	if c.hosting != nil {
+		reg.MustRegister(c.hosting)
+		resources.Hosts = c.hosting
+	}
+	p.fns = builtin.Serving(resources, c.functions)
 	// Only a function that accepts triggers has the permission to count the dead letters.
 	if slices.ContainsFunc(p.fns, func(fn runtime.Function) bool { return fn.Triggerable() }) {
 		reg.MustRegister(deadTriggersCollector{bus.Conn()})
@@ -120,6 +131,11 @@ func startProcess(ctx context.Context, options runtime.Options, c processConfig,
 			return nil, errors.Join(err, p.stop())
 		}
 		p.running = append(p.running, s)
+	}
+	if p.hosting = c.hosting; p.hosting != nil {
+		if err := p.hosting.Start(bus); err != nil {
+			return nil, errors.Join(err, p.stop())
+		}
 	}
 	return p, nil
 }
@@ -148,6 +164,7 @@ func (p *process) waitReady(ctx context.Context, waiting func(cause string)) err
 		checks := p.checks(ctx)
 		i := slices.IndexFunc(checks, func(c runtime.Check) bool { return !c.OK })
 		if i < 0 {
+			p.waitLoaded(ctx)
 			return nil
 		}
 		waiting(checks[i].Name + ": " + checks[i].Detail)
@@ -157,13 +174,38 @@ func (p *process) waitReady(ctx context.Context, waiting func(cause string)) err
 	}
 }
 
+// waitLoaded keeps a rolling restart from leaving a hosted function without a node. It has a limit, because
+// the rest of the node must not depend on a guest.
+func (p *process) waitLoaded(ctx context.Context) {
+	if p.hosting != nil {
+		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		p.hosting.WaitLoaded(ctx)
+	}
+}
+
 // stop waits for the ingress and then the functions to finish their accepted requests. It then closes
 // the NATS connection and the HTTP server.
 func (p *process) stop() error {
 	defer p.flushSpans()
 	ctx, cancel := context.WithTimeout(context.Background(), StopWithin-time.Second)
 	defer cancel()
-	return errors.Join(p.ingress.Shutdown(ctx), p.bus.Stop(ctx, p.running...), p.bus.Close(ctx), p.http.Close())
+	err := p.ingress.Shutdown(ctx)
+	awaitHosted := func(time.Duration) {}
+	if p.hosting != nil {
+		stopped := p.hosting.Stop()
+		awaitHosted = func(limit time.Duration) {
+			select {
+			case <-stopped:
+			case <-time.After(limit):
+			case <-ctx.Done():
+			}
+		}
+	}
+	awaitHosted(5 * time.Second) // their requests may need the registry; after that, only their fetches run
+	err = errors.Join(err, p.bus.Stop(ctx, p.running...))
+	awaitHosted(StopWithin)
+	return errors.Join(err, p.bus.Close(ctx), p.http.Close())
 }
 
 // Command is the command `muster serve`.

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"path/filepath"
 	"syscall"
 
 	"muster/cmd/muster/cli"
 	"muster/functions/resolve/zone"
 	"muster/internal/server/builtin"
+	"muster/internal/server/hosting"
 	"muster/internal/server/ingress"
 	"muster/internal/server/node"
 	"muster/internal/server/pki"
@@ -172,7 +174,8 @@ func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, ce
 	}
 	defer stopBoard()
 	options := runtime.Options{Dial: n.Dial, Replicas: len(n.All), MaxFileStore: n.MaxFileStore, Disk: n.Disk, Router: n.Router, Admit: n.Admit, Observe: n.Observe}
-	p, err := startProcess(ctx, options, processConfig{http: c.HTTP, dns: dns, nodeChecks: n.Checks, key: n.Key(), nodes: len(n.All)}, n.Log)
+	host := hosting.New(hosting.Config{Cluster: n, Dir: filepath.Join(c.Store, modulesDir), Key: n.Key(), Log: n.Log})
+	p, err := startProcess(ctx, options, processConfig{http: c.HTTP, dns: dns, nodeChecks: n.Checks, key: n.Key(), nodes: len(n.All), hosting: host}, n.Log)
 	if err != nil && ctx.Err() != nil {
 		return nil
 	} else if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"muster/cmd/muster/cli"
+	"muster/internal/server/hosting"
 	"muster/internal/server/ingress"
 	"muster/internal/server/node"
 	"muster/runtime"
@@ -74,8 +75,9 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer dns.Close()
+	functions := hosting.New(hosting.Config{Cluster: hosting.Alone(srv), Dir: filepath.Join(c.Store, modulesDir), Log: log})
 	// Replicas is the streams' replication factor.
-	p, err := startProcess(ctx, runtime.Options{Dial: runtime.URL(url), Replicas: 1}, processConfig{http: c.HTTP, dns: dns}, log)
+	p, err := startProcess(ctx, runtime.Options{Dial: runtime.URL(url), Replicas: 1}, processConfig{http: c.HTTP, dns: dns, hosting: functions}, log)
 	if err != nil {
 		return err
 	}

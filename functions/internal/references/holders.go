@@ -10,6 +10,7 @@ import (
 
 	"muster/internal/agentconfig"
 	"muster/internal/ctxtime"
+	"muster/internal/deployment"
 	"muster/internal/fleet"
 	"muster/runtime/index"
 	"muster/runtime/spec"
@@ -18,14 +19,15 @@ import (
 )
 
 // Holders are the buckets whose records can keep a file or secret in use.
-type Holders struct{ Apps, Rollouts, Declarations, Reports store.Log }
+type Holders struct{ Apps, Rollouts, Declarations, Reports, Deployments store.Log }
 
 // HolderUses returns what a function must declare in order to use [Holders].
 func HolderUses() []spec.Use {
-	return []spec.Use{{Bucket: spec.Apps, Index: true}, {Bucket: spec.Rollouts, Index: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true}}
+	return []spec.Use{{Bucket: spec.Apps, Index: true}, {Bucket: spec.Rollouts, Index: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true},
+		{Bucket: spec.Deployments, Index: true, Added: true}}
 }
 
-// Scan reads every app, rollout and declaration. It fails if any of them is unreadable, because that
+// Scan reads every app, rollout, declaration and deployment. It fails if any of them is unreadable, because that
 // record might refer to anything. A reference moves from an app to a rollout to a declaration, so
 // reading them in that order misses none.
 //
@@ -43,7 +45,7 @@ func (h Holders) Scan(ctx context.Context) (InUse, error) {
 	for _, bucket := range []struct {
 		log store.Log
 		add func(InUse, wire.Revision) error
-	}{{h.Apps, InUse.addApp}, {h.Rollouts, InUse.addRollout}, {h.Declarations, addDeclaration}} {
+	}{{h.Apps, InUse.addApp}, {h.Rollouts, InUse.addRollout}, {h.Declarations, addDeclaration}, {h.Deployments, InUse.addDeployment}} {
 		var corrupt error
 		err := index.New(bucket.log, func(r wire.Revision) {
 			if r.Absent() || !wire.ValidName(r.Key) {
@@ -53,7 +55,9 @@ func (h Holders) Scan(ctx context.Context) (InUse, error) {
 				corrupt = store.Corrupt(bucket.log.Bucket(), r, err)
 			}
 		}).Sync(ctx)
-		if err != nil { // the callback may still be running
+		if bucket.log == h.Deployments && IsDenied(err) { // a NATS user that old is not that of a node, so nothing is hosted
+			continue
+		} else if err != nil { // the callback may still be running
 			return nil, err
 		} else if corrupt != nil {
 			return nil, corrupt
@@ -76,6 +80,22 @@ func (u InUse) addApp(r wire.Revision) error {
 			h.app, h.version = r.Key, v.Number
 		}
 		u.addConfig(v.Config, h)
+	}
+	return nil
+}
+
+// addDeployment keeps each module. It keeps a secret from being removed, but none of its old versions.
+func (u InUse) addDeployment(r wire.Revision) error {
+	d, err := deployment.Decode(r.Value)
+	if err != nil {
+		return err
+	}
+	for _, v := range d.Modules() {
+		name := fmt.Sprintf("function %s v%d", r.Key, v.Number)
+		u.add([]string{v.SHA256}, holder{name: name, description: name})
+	}
+	for _, secret := range d.Version(d.Live).Needs.Secrets {
+		u.add([]string{SecretKey(secret, "")}, holder{description: "function " + r.Key})
 	}
 	return nil
 }

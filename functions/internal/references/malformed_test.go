@@ -10,7 +10,7 @@ import (
 )
 
 func holdersOf(declarations, reports store.Log) Holders {
-	return Holders{store.NewMemory(wire.BucketApps), store.NewMemory(wire.BucketRollouts), declarations, reports}
+	return Holders{store.NewMemory(wire.BucketApps), store.NewMemory(wire.BucketRollouts), declarations, reports, store.NewMemory(wire.BucketDeployments)}
 }
 
 func TestMalformedDeclarations_GrantAndReleaseNothing(t *testing.T) {

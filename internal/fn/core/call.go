@@ -1,7 +1,9 @@
 package core
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +13,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/internal/custom"
+	"muster/internal/fn/protocol"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -73,8 +76,9 @@ type Call struct {
 	isReaction bool
 	isReadOnly bool
 	actions    Actions
-	count      int // of actions
-	bytes      int // in their bodies
+	count      int    // of actions
+	bytes      int    // in their bodies
+	at         string // where a guest has taken the current action
 	err        error
 }
 
@@ -85,7 +89,7 @@ func (c *Call) Send(op string, body any, keys []string, replyTo *ReplyTo) {
 	var check func([]byte) error
 	switch own := c.function.Ops[name]; {
 	case !isOwn && !slices.Contains(c.function.sends, op):
-		c.mistake("cannot send to %.80q: write FUNCTION.OP, and declare another function's op with Sends", op)
+		c.mistake("cannot send to %.80q: write FUNCTION.OP, and declare another function's op %s", op, cmp.Or(c.inGo("with Sends"), "in sends"))
 	case isOwn && (own == nil || own.Kind == ReadOnly && replyTo == nil):
 		c.mistake("cannot send to %.80q: the function has no such op that changes a record", op)
 	case len(keys) == 0, len(keys) > 1 && !isBuiltIn, len(keys) > 2:
@@ -103,7 +107,9 @@ func (c *Call) Send(op string, body any, keys []string, replyTo *ReplyTo) {
 		}
 		m.Keys = append(m.Keys, wire.EscapeKey(key))
 	}
-	switch m.Body = c.encode("send to "+op, body, check); {
+	m.Body = c.encode("send to "+op, body, check)
+	c.note(protocol.Action{Do: protocol.DoSend, Op: op, Keys: keys, Body: m.Body}, replyTo)
+	switch {
 	case c.err != nil:
 	case replyTo != nil:
 		c.await(Awaited{function, name, m.Keys, m.Body, *replyTo})
@@ -119,7 +125,13 @@ func (c *Call) Effect(name string, body any, replyTo *ReplyTo) {
 	effect := c.function.Effects[name]
 	if effect == nil {
 		c.mistake("the function has no effect %.80q", name)
-	} else if data := c.encode("effect "+name, body, effect.Check); replyTo != nil {
+	} else {
+		c.queueEffect(name, c.encode("effect "+name, body, effect.Check), replyTo)
+	}
+}
+
+func (c *Call) queueEffect(name string, data []byte, replyTo *ReplyTo) {
+	if replyTo != nil {
 		c.await(Awaited{Op: name, Body: data, ReplyTo: *replyTo})
 	} else {
 		c.addJob(name, data)
@@ -132,7 +144,7 @@ const maxAwaitedBytes = MaxBytes - 8<<10
 func (c *Call) await(a Awaited) {
 	for _, name := range []string{a.ReplyTo.Result, a.ReplyTo.Failure} {
 		if op := c.function.Ops[name]; name != "" && (op == nil || op.Kind != Private) {
-			c.mistake("cannot reply to %.80q: the function has no such private op; add it with fn.Private", name)
+			c.mistake("cannot reply to %.80q: the function has no such private op%s", name, c.inGo("; add it with fn.Private"))
 		}
 	}
 	body, err := json.Marshal(a)
@@ -173,10 +185,14 @@ func (c *Call) SetTimer(name string, delay time.Duration, op string, body any) {
 		t.Hops = c.Hops + 1
 	}
 	t.ID = c.setTimer(name, t)
+	c.note(protocol.Action{Do: protocol.DoTimer, Name: name, Op: op, DelayMS: toMillis(delay), Body: t.Body}, nil)
 }
 
 // CancelTimer cancels a timer.
-func (c *Call) CancelTimer(name string) { c.setTimer(name, nil) }
+func (c *Call) CancelTimer(name string) {
+	c.setTimer(name, nil)
+	c.note(protocol.Action{Do: protocol.DoCancel, Name: name}, nil)
+}
 
 func (c *Call) setTimer(name string, t *Timer) (id string) {
 	c.needsRecord("set or cancel a timer")
@@ -193,6 +209,7 @@ func (c *Call) Delete() {
 	c.needsRecord("delete a record")
 	c.needsChange()
 	c.actions.Deleted = true
+	c.note(protocol.Action{Do: protocol.DoDelete}, nil)
 }
 
 func (c *Call) needsRecord(action string) {
@@ -203,7 +220,7 @@ func (c *Call) needsRecord(action string) {
 
 func (c *Call) needsChange() {
 	if c.isReadOnly {
-		c.mistake("a read-only op cannot take an action; add it with fn.Change")
+		c.mistake("a read-only op cannot take an action%s", c.inGo("; add it with fn.Change"))
 	}
 }
 
@@ -245,9 +262,17 @@ func (c *Call) encode(what string, body any, check func([]byte) error) jsontext.
 	return data
 }
 
+// inGo returns advice that names the Go API, or "" for a guest.
+func (c *Call) inGo(advice string) string {
+	if c.function.guest != nil {
+		return ""
+	}
+	return advice
+}
+
 // mistake records a fault in the function's code.
 func (c *Call) mistake(format string, args ...any) {
-	e := wire.Errorf(wire.Internal, format, args...)
+	e := wire.Errorf(wire.Internal, "%s%s", fmt.Sprintf(format, args...), located(c.at))
 	c.fail(e.Because(errors.New(e.Message)))
 }
 

@@ -39,24 +39,34 @@ func NewCode(name string, status int, message string) error {
 	if codes.statuses == nil {
 		codes.statuses, codes.mistakes = map[wire.Code]int{}, map[wire.Code]error{}
 	}
-	switch earlier := cmp.Or(wire.Codes()[c.code], codes.statuses[c.code], status); {
-	case !codePattern.MatchString(name):
-		codes.mistakes[c.code] = fmt.Errorf("code %.80q must be one word in CamelCase", name)
-	case (status < 400 || status > 499) && status != 503:
-		codes.mistakes[c.code] = fmt.Errorf("code %s: the status must be 400 to 499, or 503, not %d", name, status)
-	case earlier != status:
-		codes.mistakes[c.code] = fmt.Errorf("code %s already has the status %d", name, earlier)
-	default:
+	if err := checkCode(c.code, status, codes.statuses[c.code]); err != nil {
+		codes.mistakes[c.code] = err
+	} else {
 		codes.statuses[c.code] = status
 	}
 	return c
 }
 
-func definedCodes() []wire.Code {
+// checkCode returns an error unless a code can have a status. earlier is the one that it has, or 0.
+func checkCode(name wire.Code, status, earlier int) error {
+	switch earlier := cmp.Or(wire.Codes()[name], earlier, status); {
+	case !codePattern.MatchString(string(name)):
+		return fmt.Errorf("code %.80q must be one word in CamelCase", name)
+	case (status < 400 || status > 499) && status != 503:
+		return fmt.Errorf("code %s: the status must be 400 to 499, or 503, not %d", name, status)
+	case earlier != status:
+		return fmt.Errorf("code %s already has the status %d", name, earlier)
+	}
+	return nil
+}
+
+func definedStatuses() map[wire.Code]int {
 	codes.Lock()
 	defer codes.Unlock()
-	return slices.Sorted(maps.Keys(codes.statuses))
+	return maps.Clone(codes.statuses)
 }
+
+func definedCodes() []wire.Code { return slices.Sorted(maps.Keys(definedStatuses())) }
 
 func codeMistakes() (all []error) {
 	codes.Lock()

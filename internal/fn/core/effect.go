@@ -37,6 +37,10 @@ type Effect struct {
 // AddEffect adds an effect to f.
 func AddEffect[In, Out any](f *Function, name string, timeout time.Duration, handler func(ctx context.Context, id, key string, in In) (Out, error)) {
 	f.checkNew("effect", name)
+	addEffect(f, name, timeout, handler)
+}
+
+func addEffect[In, Out any](f *Function, name string, timeout time.Duration, handler func(ctx context.Context, id, key string, in In) (Out, error)) {
 	validate := requestCheck[In](f, "request of effect "+name)
 	f.check("result of effect "+name, checkType[Out]())
 	if timeout <= 0 || timeout > MaxEffectTimeout {
@@ -122,9 +126,10 @@ func (f *Function) Outcome(a Awaited, in Input, result []byte, failure *wire.Err
 		// An error with a status below 500 is an answer. After any other, an attempt may have succeeded.
 		result, err = json.Marshal(struct {
 			Failure
-			Unknown bool           `json:"unknown,omitzero"`
-			Request jsontext.Value `json:"request"`
-		}{Failure{failure.Code, strings.ToValidUTF8(failure.Message, "\uFFFD")}, failure.Status() >= 500 || failure.Retryable(), a.Body})
+			Unknown  bool                `json:"unknown,omitzero"`
+			Request  jsontext.Value      `json:"request"`
+			Response *wire.FetchResponse `json:"response,omitzero"`
+		}{Failure{failure.Code, strings.ToValidUTF8(failure.Message, "\uFFFD")}, failure.Status() >= 500 || failure.Retryable(), a.Body, responseOf(failure, maxAwaitedBytes-len(a.Body))})
 	}
 	if op == "" || err != nil {
 		return nil, failure == nil, err

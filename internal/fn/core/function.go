@@ -12,7 +12,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/invopop/jsonschema"
+
 	"muster/internal/custom"
+	"muster/internal/fn/protocol"
 	"muster/internal/schema"
 )
 
@@ -27,12 +30,20 @@ type Function struct {
 	Subscriptions []Subscription
 	Expiry        time.Duration // of a record that does not change; 0 for never
 
-	sends    []string // ops of other functions
-	decode   func(value []byte) (Record, error)
-	upgrades map[int]upgrade // by the version that each produces
-	mistakes []error
+	RecordSchema *jsonschema.Schema // replaces that of the type Record, if it is not nil
+	Fetcher      Fetcher            // is set by whatever runs the function
+
+	sends            []string // ops of other functions
+	origins, secrets []string
+	decode           func(value []byte) (Record, error)
+	upgrades         map[int]upgrade // by the version that each produces
+	mistakes         []error
 
 	recordRules *schema.Rules
+
+	guest           *guest // nil if the handlers are in this process
+	isServedAsGuest bool
+	requested       []protocol.Action // by the running handler, if isServedAsGuest
 }
 
 // Subscription passes the messages on an application's subject to an op.
@@ -41,6 +52,9 @@ type Subscription struct{ Subject, Op string }
 // Of returns the definition behind a *fn.Function. Package fn sets it, and so can keep the
 // definition out of its API.
 var Of func(any) *Function
+
+// Replace makes a *fn.Function stand for def, so that package fntest can run a guest.
+var Replace func(f any, def *Function)
 
 // builtInOps are the ops that every function has.
 var builtInOps = []string{"view", "list", "schema"}
@@ -111,9 +125,9 @@ func (f *Function) AddSubscription(subject, name string) {
 func (f *Function) outsideOp(what, name string) *Op {
 	op := f.changeOp(what, name)
 	if op != nil && op.Kind == Private {
-		f.check(what, fmt.Errorf("op %s is private; add it with fn.Change", name))
+		f.check(what, fmt.Errorf("op %s is private; make it public", name))
 	} else if op != nil {
-		op.spec.Lenient = true
+		op.spec = op.lenient(op.spec)
 	}
 	return op
 }
@@ -139,10 +153,13 @@ func (f *Function) AddSends(ops []string) {
 	}
 }
 
+// Kinds returns the kinds of events to which f reacts.
+func (f *Function) Kinds() []string { return slices.Sorted(maps.Keys(f.Reactions)) }
+
 // Grants returns the access to other functions that f needs.
 func (f *Function) Grants() custom.Grants {
 	g := custom.Grants{Sends: slices.Compact(slices.Sorted(slices.Values(f.sends)))}
-	g.Events = slices.DeleteFunc(slices.Sorted(maps.Keys(f.Reactions)), func(kind string) bool { return kind == f.Name })
+	g.Events = slices.DeleteFunc(f.Kinds(), func(kind string) bool { return kind == f.Name })
 	for _, s := range f.Subscriptions {
 		g.Sources = append(g.Sources, s.Subject)
 	}

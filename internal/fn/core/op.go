@@ -38,6 +38,7 @@ type Op struct {
 	run      func(c *Call, stored Record, body []byte) (Outcome, error)
 
 	replyRules *schema.Rules
+	makeOpen   func(*spec.Op) // for a guest, switches to the schema that allows unknown fields
 }
 
 // Request is a request whose body the runtime has validated.
@@ -54,24 +55,37 @@ type Handler func(ctx context.Context, r Request, respond func(any, error))
 
 // AddOp adds an op to f.
 func AddOp[R, In, Out any](f *Function, kind Kind, name, help string, handler func(*Call, *R, In) (Out, error)) {
+	op := addOp[In, Out](f, kind, name, help, func(c *Call, stored Record, body []byte) (Outcome, error) {
+		return runHandler(c, stored, body, handler)
+	})
+	op.spec.Validate = requestCheck[In](f, "request of op "+name)
+	op.replyRules = compileRules[Out](f, "reply of op "+name, schema.CompileEncoded)
+}
+
+// addOp adds an op that checks no more than decoding into In does.
+func addOp[In, Out any](f *Function, kind Kind, name, help string, run func(*Call, Record, []byte) (Outcome, error)) *Op {
 	f.checkNew("op", name)
-	validate := requestCheck[In](f, "request of op "+name)
-	replyRules := compileRules[Out](f, "reply of op "+name, schema.CompileEncoded)
 	describe := func(op spec.Op, handle Handler) spec.Op {
 		return spec.NewHotOp[In, Out](op, func(ctx context.Context, r *spec.Request[In], respond func(any, error)) {
 			handle(ctx, Request{KeyOf(r.IDs[len(r.IDs)-1]), r.Data, r.Caller, r.Origin, r.Header}, respond)
 		})
 	}
 	f.Ops[name] = &Op{
-		Name: name, Kind: kind, describe: describe, replyRules: replyRules,
+		Name: name, Kind: kind, describe: describe, run: run,
 		spec: describe(spec.Op{
 			Name: name, Description: help, IDs: []string{f.Key}, Changes: kind != ReadOnly, ReadOnly: kind == ReadOnly,
-			TextKey: true, Required: true, Validate: validate,
+			TextKey: true, Required: true,
 		}, nil),
-		run: func(c *Call, stored Record, body []byte) (Outcome, error) {
-			return runHandler(c, stored, body, handler)
-		},
 	}
+	return f.Ops[name]
+}
+
+// lenient returns op, which describes o, such that it ignores unknown fields.
+func (o *Op) lenient(op spec.Op) spec.Op {
+	if op.Lenient = true; o.makeOpen != nil {
+		o.makeOpen(&op)
+	}
+	return op
 }
 
 // KeyOf returns the key that a token stands for. A token that was written by hand stands for itself.
@@ -87,8 +101,7 @@ func (o *Op) Check(body []byte) error { return o.spec.Check(body) }
 
 // CheckResult is like [Op.Check] for the result of an effect or a send.
 func (o *Op) CheckResult(body []byte) error {
-	lenient := o.spec
-	lenient.Lenient = true
+	lenient := o.lenient(o.spec)
 	return lenient.Check(body)
 }
 
@@ -96,7 +109,7 @@ func (o *Op) CheckResult(body []byte) error {
 // op gives two, which only triggers may request.
 func (o *Op) Describe(handle Handler) []spec.Op {
 	op := o.spec
-	op.Codes = append(definedCodes(), wire.CorruptRecord)
+	op.Codes = slices.Concat(op.Codes, definedCodes(), []wire.Code{wire.CorruptRecord})
 	if op.Changes {
 		op.Codes = append(op.Codes, wire.RequestIDReused, wire.Contended)
 	}
@@ -104,8 +117,8 @@ func (o *Op) Describe(handle Handler) []spec.Op {
 		return []spec.Op{o.describe(op, handle)}
 	}
 	op.Name, op.IDs = privatePrefix+o.Name, custom.JobKeys(op.IDs[0])
-	result := op
-	result.Name, result.Lenient, result.Codes = resultPrefix+o.Name, true, slices.Clone(op.Codes)
+	result := o.lenient(op)
+	result.Name, result.Codes = resultPrefix+o.Name, slices.Clone(op.Codes)
 	return []spec.Op{o.describe(op, handle), o.describe(result, handle)}
 }
 

@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"errors"
+	"fmt"
 
 	"muster/internal/custom"
 	"muster/runtime/store"
@@ -19,27 +20,41 @@ func AddReaction[T any](f *Function, kind string, reaction func(c *Call, before,
 	if f.Reactions[kind] != nil {
 		f.check("reaction to "+kind, errors.New("there already is one; handle both cases in it"))
 	}
-	decode := func(value []byte, into *T) error {
-		if kind == f.Name && len(value) > 0 { // the function's own records may need an upgrade
-			record, err := f.Decode(value)
-			if err != nil {
-				return err
-			}
-			value = record.Value
-		}
-		return unmarshalUnlessEmpty(value, into)
+	decode := func(stored []byte, into *T) error {
+		value, err := f.eventValue(kind, stored)
+		return cmp.Or(err, unmarshalUnlessEmpty(value, into))
 	}
 	f.Reactions[kind] = &Reaction{func(c *Call, t custom.Transition) error {
 		var before, after T
-		err := cmp.Or(decode(t.Before, &before), decode(t.After, &after))
-		if problem, ok := errors.AsType[*DecodeError](err); ok && problem.IsNewer {
-			return wire.Errorf(wire.Unavailable, "the record of %s %s %v", kind, c.Key, problem)
-		} else if err != nil {
-			return wire.Errorf(wire.CorruptRecord, "the record of %s %s does not decode into %T", kind, c.Key, before).Because(err)
+		if err := cmp.Or(decode(t.Before, &before), decode(t.After, &after)); err != nil {
+			return undecodableEvent(kind, c.Key, fmt.Sprintf("%T", before), err)
 		}
 		reaction(c, before, after)
 		return nil
 	}}
+}
+
+// eventValue returns a record of an event, or nil if it did not exist. It upgrades the function's own records.
+func (f *Function) eventValue(kind string, stored []byte) ([]byte, error) {
+	if len(stored) == 0 {
+		return nil, nil
+	} else if kind != f.Name {
+		return stored, nil
+	}
+	record, err := f.Decode(stored)
+	if err == nil {
+		record, err = f.Current(record)
+	}
+	return record.Value, err
+}
+
+func undecodableEvent(kind, key, into string, err error) error {
+	if problem, ok := errors.AsType[*DecodeError](err); ok && problem.IsNewer {
+		return wire.Errorf(wire.Unavailable, "the record of %s %s %v", kind, key, problem)
+	} else if wire.AsError(err).Retryable() { // the guest is busy
+		return err
+	}
+	return wire.Errorf(wire.CorruptRecord, "the record of %s %s does not decode into %s", kind, key, into).Because(err)
 }
 
 // Run runs a reaction of f, and returns its messages. The error is a [*wire.Error].

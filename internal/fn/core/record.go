@@ -2,6 +2,7 @@ package core
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -25,7 +26,12 @@ type Record struct {
 	// known is Value after decoding and encoding it with this build's type. It lacks the fields that
 	// only another build of the function has.
 	known []byte
+	// oldVersion is that of a guest's record which has yet to be upgraded by [Function.Current], or 0.
+	oldVersion int
 }
+
+// IsOld reports whether [Function.Current] has to run the guest.
+func (r Record) IsOld() bool { return r.oldVersion != 0 }
 
 // versionField holds the version of a stored record. A record without it has version 1.
 const versionField = "_muster_version"
@@ -55,6 +61,9 @@ func AddUpgrade[Old, New any](f *Function, version int, convert func(Old) New) {
 // Version returns the version of the records that f writes.
 func (f *Function) Version() int {
 	version := 1
+	if f.guest != nil {
+		return max(f.guest.description.Version, version)
+	}
 	for v := range f.upgrades {
 		version = max(version, v)
 	}
@@ -94,6 +103,9 @@ func (f *Function) Decode(stored []byte) (Record, error) {
 	current := f.Version()
 	if err == nil && version > current {
 		return Record{}, &DecodeError{fmt.Sprintf("has version %d, and this build has version %d; run a build with that upgrade", version, current), true}
+	}
+	if err == nil && version < current && f.guest != nil {
+		return Record{Value: value, oldVersion: max(version, 1)}, nil
 	}
 	for ; err == nil && version < current; version++ {
 		step, exists := f.upgrades[version+1]
@@ -165,7 +177,9 @@ func cutVersion(stored []byte) (version int, value []byte, err error) {
 }
 
 // Encode returns the value under which a record is stored.
-func (f *Function) Encode(r Record) []byte { return WithVersion(r.Value, f.Version()) }
+func (f *Function) Encode(r Record) []byte {
+	return WithVersion(r.Value, cmp.Or(r.oldVersion, f.Version()))
+}
 
 // WithVersion returns value, a JSON object, as a stored record of the given version.
 func WithVersion(value []byte, version int) []byte {
@@ -188,5 +202,5 @@ func decodeRecord[R any](value []byte) (Record, error) {
 	if bytes.Equal(known, value) {
 		known = value
 	}
-	return Record{value, known}, err
+	return Record{Value: value, known: known}, err
 }

@@ -57,6 +57,9 @@ func tooDeep(what string) *wire.Error {
 
 // Run runs the handler of an op of f, on a body that [Op.Check] accepts. The error is a [*wire.Error].
 func (o *Op) Run(f *Function, in Input, stored Record, body []byte) (out Outcome, err error) {
+	if stored, err = f.Current(stored); err != nil {
+		return Outcome{}, err
+	}
 	c := &Call{Input: in, Exists: stored.Value != nil, function: f, isReadOnly: o.Kind == ReadOnly}
 	if err := store.CatchPanic(func() (err error) { out, err = o.run(c, stored, body); return err }); err != nil {
 		return Outcome{}, handlerError(err, "the handler of "+o.Name)
@@ -103,7 +106,7 @@ func runHandler[R, In, Out any](c *Call, stored Record, body []byte, handler fun
 		return out, err
 	}
 	if hasVersion(next) { // in a map of further fields, whose names may come from a request
-		return out, wire.Invalid(versionField, "a record cannot have the field %s, which is Muster's", versionField)
+		return out, errVersionField()
 	}
 	if !c.Exists {
 		if stored.known, err = encodeValue("the empty record", new(R)); err != nil {
@@ -114,9 +117,13 @@ func runHandler[R, In, Out any](c *Call, stored Record, body []byte, handler fun
 	case bytes.Equal(next, stored.known): // a missing record stays missing
 		out.Record, out.Changed = stored, hasActions
 	case !c.Exists || bytes.Equal(stored.Value, stored.known):
-		out.Record, out.Changed = Record{next, next}, true
+		out.Record, out.Changed = Record{Value: next, known: next}, true
 	default:
-		out.Record, out.Changed = Record{keepUnknown(stored.Value, stored.known, next), next}, true
+		out.Record, out.Changed = Record{Value: keepUnknown(stored.Value, stored.known, next), known: next}, true
 	}
 	return out, nil
+}
+
+func errVersionField() error {
+	return wire.Invalid(versionField, "a record cannot have the field %s, which is Muster's", versionField)
 }

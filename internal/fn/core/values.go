@@ -14,7 +14,10 @@ import (
 // requestCheck returns the check of a body for the type In, apart from what decoding it checks. what
 // describes the body in a mistake.
 func requestCheck[In any](f *Function, what string) func(body []byte) error {
-	rules := compileRules[In](f, what, schema.Compile)
+	return bodyCheck(compileRules[In](f, what, schema.Compile))
+}
+
+func bodyCheck(rules *schema.Rules) func(body []byte) error {
 	return func(body []byte) error {
 		if err := checkDepth(body); err != nil {
 			return err

@@ -1,5 +1,6 @@
 // Package host serves a custom function on NATS. It turns the function's definition into a
-// [spec.Function] for package runtime, and adds the background work. Start with [Run].
+// [spec.Function] for package runtime, and adds the background work. Start with [Run], which serves it in a
+// process of its own, or with [Open].
 //
 // A function's bucket holds several kinds of key, so that one atomic write can change any of them. A
 // record's key is escaped by [wire.EscapeKey]; the code calls that form a token.
@@ -38,12 +39,13 @@ import (
 
 // host is one replica of a function.
 type host struct {
-	def     *core.Function
-	bus     *runtime.Bus
-	bucket  *runtime.Bucket
-	records *store.Store[*core.Record]
-	log     *slog.Logger
-	tracer  spec.Tracer // nil if tracing is off
+	def      *core.Function
+	bus      *runtime.Bus
+	bucket   *runtime.Bucket
+	records  *store.Store[*core.Record]
+	log      *slog.Logger
+	tracer   spec.Tracer // nil if tracing is off
+	isHosted bool        // see [Options.Hosted]
 
 	preferred atomic.Bool            // this replica does the background work
 	lastWrite atomic.Uint64          // a recent revision that this replica has written

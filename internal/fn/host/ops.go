@@ -1,6 +1,7 @@
 package host
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -14,6 +15,7 @@ import (
 
 	"muster/internal/fn/core"
 	"muster/internal/parallel"
+	"muster/internal/schema"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -38,6 +40,10 @@ func (h *host) ops() (public, private []spec.Op) {
 	fields := slices.Collect(reflect.TypeFor[viewReply]().Fields())
 	fields[len(fields)-1].Type = h.def.Record
 	view = view.WithTypes(reflect.TypeFor[struct{}](), reflect.StructOf(fields))
+	if h.def.RecordSchema != nil {
+		view.ReplySchema = schema.Of(reflect.TypeFor[viewReply](), true)
+		view.ReplySchema.Properties.Set("record", h.def.RecordSchema)
+	}
 	return append(public, view, spec.NewOp[wire.Page, listReply](spec.Op{Name: "list", Description: "list the keys of the records"}, h.list)), private
 }
 
@@ -81,9 +87,19 @@ func (h *host) change(ctx context.Context, op *core.Op, in core.Input, r core.Re
 		r.Origin.Note = &reply
 	}
 	var hasActions atomic.Bool // a request that times out is answered while decide may still run
+	// The store confirms a failure by running the change again. A handler that has used up its CPU time must
+	// not do that twice.
+	var failure error
+	var failedOn []byte
 	decide := func(record *core.Record, at store.Position) (v store.Decision, err error) {
+		if failure != nil && bytes.Equal(record.Value, failedOn) {
+			return v, failure
+		}
 		out, now, err := h.run(op, in, *record, at.Time, r.Body)
 		if err != nil {
+			if e := wire.AsError(err); e.Code == wire.Internal || e.Retryable() {
+				failure, failedOn = err, record.Value
+			}
 			return v, err
 		} else if limit := h.bus.MaxValue() - idempotencyOverhead; len(out.Reply) > limit {
 			return v, store.TooLarge("the reply", len(out.Reply), limit)
@@ -178,7 +194,15 @@ func (h *host) view(ctx context.Context, r *spec.Request[struct{}], respond func
 			respond(nil, h.explain(key, err, false))
 			return
 		}
-		respond(viewReply{key, result.Revision, result.Doc.Value}, nil)
+		answer := func() {
+			record, err := h.def.Current(*result.Doc)
+			respond(viewReply{key, result.Revision, record.Value}, err)
+		}
+		if result.Doc.IsOld() {
+			go answer() // it waits for the guest
+		} else {
+			answer()
+		}
 	})
 }
 

@@ -13,15 +13,14 @@ import (
 	ossignal "os/signal"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"muster/internal/custom"
 	"muster/internal/dial"
 	"muster/internal/fn/core"
+	"muster/internal/fn/fetch"
 	"muster/internal/gctune"
 	"muster/runtime"
 )
@@ -33,9 +32,6 @@ type Config struct {
 	Log  *slog.Logger
 	Out  io.Writer // gets one line when the replica is ready
 }
-
-// stopWithin is the time limit for a graceful shutdown.
-const stopWithin = 22 * time.Second
 
 // Exit codes, as of the muster command.
 const (
@@ -97,53 +93,27 @@ func Run(ctx context.Context, def *core.Function, c Config) (err error) {
 	if err := def.Err(); err != nil {
 		return err
 	}
-	tracer, flushSpans, err := newTracer(ctx, def.Name, c.Log)
-	if err != nil {
-		return err
-	}
-	defer flushSpans()
+	def.Fetcher = fetch.New(fetch.FromEnv, nil)
 	inbox := func(*nats.Options) string { return custom.Inbox(def.Name) }
-	bus, err := runtime.Connect(runtime.Options{
-		Name: "muster function " + def.Name, Log: c.Log, Custom: true, Tracer: tracer,
-		Dial: func(options ...nats.Option) (*nats.Conn, error) { return c.Dial(inbox, options...) },
-	})
+	dialAs := func(options ...nats.Option) (*nats.Conn, error) { return c.Dial(inbox, options...) }
+	r, err := Open(ctx, def, Options{Dial: dialAs, Log: c.Log, Version: version()})
 	if err != nil {
 		return err
 	}
-	defer func() {
-		closing, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
-		err = errors.Join(err, bus.Close(closing))
-	}()
-
-	requestStorage(ctx, bus, def.Name)
-	h := newHost(def, bus, c.Log.With("function", def.Name))
-	h.tracer = tracer
-	reporter, metrics := newReporter(h, h.function(version())), prometheus.NewRegistry()
-	metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), prometheus.NewGaugeFunc(
-		prometheus.GaugeOpts{Name: "muster_timers", Help: "Timers that have not fired yet.", ConstLabels: prometheus.Labels{"function": def.Name}},
-		func() float64 { return float64(h.timers.count()) },
-	))
-	http, err := runtime.ListenHTTP(c.HTTP, metrics, reporter.checks)
+	defer func() { err = errors.Join(err, r.Close()) }()
+	r.Metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	http, err := runtime.ListenHTTP(c.HTTP, r.Metrics, r.checks)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, http.Close()) }()
 	c.Log.Info("http", "address", http.Addr)
-	h.checkOnce(ctx, firstCheckWithin)
-	service, err := bus.Serve(context.WithoutCancel(ctx), reporter.function, metrics)
-	if err != nil {
+	if err := r.Serve(ctx); err != nil {
 		return err
 	}
-	reporter.run(ctx, sync.OnceFunc(func() {
-		fmt.Fprintf(c.Out, "ready nats=%s http=http://%s\n", bus.Conn().ConnectedUrlRedacted(), http.Addr)
+	return r.Run(ctx, sync.OnceFunc(func() {
+		fmt.Fprintf(c.Out, "ready nats=%s http=http://%s\n", r.bus.Conn().ConnectedUrlRedacted(), http.Addr)
 	}))
-	c.Log.Info("stopping", "within", stopWithin)
-	stopping, cancel := context.WithTimeout(context.Background(), stopWithin)
-	defer cancel()
-	err = bus.Stop(stopping, service)
-	reporter.send(stopping, custom.Report{Stopped: true})
-	return err
 }
 
 // version returns a SemVer that tells builds apart: it ends in the start of the executable's SHA-256.

@@ -178,8 +178,8 @@ func (r *reaction) react(e custom.Event) (entry store.Entry, err error) {
 	if err == nil && len(messages) > 0 {
 		entry, err = outboxEntry(messages)
 	}
-	if err == nil {
-		return entry, nil
+	if err == nil || wire.AsError(err).Code == wire.Busy { // the event must wait for the guest, to keep its order
+		return entry, err
 	}
 	if !isToken(e.Key) { // written by hand
 		in.Key = "invalid"

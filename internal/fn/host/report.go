@@ -35,6 +35,9 @@ func (h *host) askRegistry(ctx context.Context, subject string, body, reply any)
 
 // userAdvice says how to get the NATS user that the function needs.
 func (h *host) userAdvice() string {
+	if h.isHosted {
+		return "the function lacks a grant; see muster function status " + h.def.Name
+	}
 	advice := "the function needs its own user: muster user add"
 	if !h.bucket.Made().IsZero() { // only its own user can see its bucket
 		advice = "the function's user lacks a grant: muster user grant"
@@ -58,10 +61,15 @@ type reporter struct {
 	function spec.Function
 	id       string
 	lastErr  atomic.Pointer[wire.Error] // of the latest report; nil after a success
+	latest   atomic.Pointer[custom.Report]
 }
 
 func newReporter(h *host, f spec.Function) *reporter {
-	return &reporter{host: h, function: f, id: nuid.Next()}
+	r := &reporter{host: h, function: f, id: nuid.Next()}
+	if h.isHosted {
+		r.id = custom.HostedReplica
+	}
+	return r
 }
 
 // checks runs the readiness checks. The registry matters only until the function's bucket exists.
@@ -119,7 +127,7 @@ func (r *reporter) send(ctx context.Context, report custom.Report) {
 	defer cancel()
 	report.Replica, report.Version = r.id, r.function.Version
 	var createErr error
-	isNew := r.bucket.Made().IsZero()
+	isNew := !r.isHosted && r.bucket.Made().IsZero()
 	if isNew {
 		var isKnown bool
 		isKnown, createErr = createSmall(ctx, r.bus, r.def.Name)
@@ -129,6 +137,7 @@ func (r *reporter) send(ctx context.Context, report custom.Report) {
 	for i, text := range report.Problems {
 		report.Problems[i] = strings.ToValidUTF8(text[:min(len(text), custom.MaxText)], "")
 	}
+	r.latest.Store(&report)
 	var failure *wire.Error
 	if err := cmp.Or(createErr, r.askRegistry(ctx, custom.ReportSubject(r.def.Name), report, nil)); err != nil {
 		failure = wire.AsError(err)

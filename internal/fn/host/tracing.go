@@ -15,8 +15,8 @@ import (
 // bypasses it: timers, schedules, reactions, and effects and sends whose outcome is awaited.
 
 // newTracer returns the tracer that the OTEL_* variables ask for, or nil.
-func newTracer(ctx context.Context, function string, log *slog.Logger) (tracer spec.Tracer, flush func(), err error) {
-	export, flush, err := otlp.ForService(ctx, function, version(), log)
+func newTracer(ctx context.Context, function, version string, log *slog.Logger) (tracer spec.Tracer, flush func(), err error) {
+	export, flush, err := otlp.ForService(ctx, function, version, log)
 	if export == nil {
 		return nil, flush, err
 	}

@@ -113,7 +113,7 @@ func (w *writer) copyAudit(source string, e audit.Entry) error {
 // backup too. The events streams come last; see copyStream.
 var copyFirst = []string{
 	wire.StreamTriggers, wire.BucketStream(wire.BucketApps), wire.BucketStream(wire.BucketRollouts), wire.BucketStream(wire.BucketRacks),
-	wire.BucketStream(wire.BucketWanted), // refers to files and secrets
+	wire.BucketStream(wire.BucketWanted), wire.BucketStream(wire.BucketDeployments), // they refer to files and secrets
 }
 
 // isMusters reports whether a stream belongs to Muster, and not to another application.

@@ -26,6 +26,7 @@ import (
 	"muster/functions/resolve/zone"
 	"muster/functions/rollout"
 	"muster/functions/secret"
+	"muster/internal/deployment"
 	"muster/internal/seal"
 	"muster/runtime"
 	"muster/runtime/spec"
@@ -45,6 +46,8 @@ type Process struct {
 
 	Key   *seal.Key // seals the values of secrets; may be nil
 	Nodes int       // the number of nodes of `muster server`; 0 for other commands
+
+	Hosts deployment.Nodes // nil if the process hosts no custom functions
 }
 
 // table has one entry per function, in the order in which functions are listed everywhere:
@@ -106,7 +109,7 @@ var table = []entry{
 	newEntry(secret.New, func(p Process) secret.Deps {
 		return secret.Deps{Bus: p.Bus, Log: p.Log, Key: p.Key, Replicas: p.Nodes}
 	}),
-	newEntry(registry.New, func(p Process) registry.Deps { return registry.Deps{Bus: p.Bus} }),
+	newEntry(registry.New, func(p Process) registry.Deps { return registry.Deps{Bus: p.Bus, Nodes: p.Hosts} }),
 }
 
 // entry is one function in the table.

@@ -36,8 +36,8 @@ type authenticator struct {
 	log    *slog.Logger
 	logged recentMessages
 	// own holds the accounts of the node's in-process connections, by public key. The keys never
-	// leave the process, and the map does not change once the server has started.
-	own map[string]login
+	// leave the process.
+	own sync.Map // of login
 
 	awaitCurrent func() bool // see [Node.awaitCurrent]
 
@@ -56,6 +56,7 @@ type authenticator struct {
 
 	importsMu sync.Mutex
 	imported  map[string]bool // the roles of the custom functions that callers can reach
+	hosted    []role.Role     // see [Node.Host]
 }
 
 // login is the result of authenticating a connection.
@@ -78,7 +79,7 @@ func loginOf(r role.Role) login {
 }
 
 func newAuthenticator(log *slog.Logger, awaitCurrent func() bool) *authenticator {
-	return &authenticator{log: log, awaitCurrent: awaitCurrent, own: map[string]login{}, connections: map[uint64]string{}, imported: map[string]bool{}}
+	return &authenticator{log: log, awaitCurrent: awaitCurrent, connections: map[uint64]string{}, imported: map[string]bool{}}
 }
 
 var errStarting = errors.New("this node is still starting")
@@ -139,8 +140,8 @@ func (a *authenticator) authenticate(c server.ClientAuthentication) (l login, pr
 	if !verifySignature(key, c.GetNonce(), c.GetOpts().Sig) {
 		return l, "it did not prove possession of a user key"
 	}
-	if l, isOwn := a.own[key]; isOwn {
-		return l, ""
+	if own, isOwn := a.own.Load(key); isOwn {
+		return own.(login), ""
 	}
 	if connectionName == users.EnrolConnection {
 		p := runtime.Permissions{Publish: []string{users.Subject(users.OpEnrol, key)}, Subscribe: []string{users.EnrolInbox(key) + ".>"}}

@@ -9,18 +9,32 @@ import (
 	"muster/wire"
 )
 
-// importFunctions lets callers reach the custom functions among the given users. Each node adds the
-// imports to its own server, which needs no reload for that. They stay after a revocation, and then
-// lead to no subscriber. It also maps the subjects that the functions are granted.
-func (a *authenticator) importFunctions(all []users.User) {
+// importFunctions lets callers reach the custom functions among the given users, and maps the subjects that
+// they are granted. It compares them with a.directory, so it must run before their change is applied to
+// that, and not concurrently with any other change.
+func (a *authenticator) importFunctions(changed []users.User) {
 	a.importsMu.Lock()
 	defer a.importsMu.Unlock()
-	if a.srv != nil {
-		a.mapSubjects(all)
+	if a.srv == nil {
+		return
 	}
-	for _, u := range all {
-		r, err := role.Parse(u.Role)
-		if err != nil || !r.IsCustom() || a.srv == nil || a.imported[u.Role] {
+	var old, current, all []role.Role
+	for _, u := range changed {
+		before, _ := a.directory.User(u.Key)
+		old, current = append(old, before.Grantee()), append(current, u.Grantee())
+		if r, err := role.Parse(u.Role); err == nil {
+			all = append(all, r)
+		}
+	}
+	a.mapSubjects(old, append(current, a.hosted...))
+	a.importRoles(all)
+}
+
+// importRoles adds the imports of functions to the node's own server, which needs no reload for that. They
+// stay after a revocation, and then lead to no subscriber.
+func (a *authenticator) importRoles(all []role.Role) {
+	for _, r := range all {
+		if !r.IsCustom() || a.imported[r.String()] {
 			continue
 		}
 		subject := wire.FunctionSubjects(r.Names[0])
@@ -32,27 +46,24 @@ func (a *authenticator) importFunctions(all []users.User) {
 		if err == nil {
 			err = callers.SetServiceImportSharing(functions, subject, true)
 		}
-		if a.imported[u.Role] = err == nil; err != nil {
-			a.log.Error("callers cannot reach a custom function", "user", u.Role, "cause", err)
+		if a.imported[r.String()] = err == nil; err != nil {
+			a.log.Error("callers cannot reach a custom function", "user", r.String(), "cause", err)
 		}
 	}
 }
 
-// mapSubjects replaces the mappings of the given users' subjects. It compares them with a.directory,
-// so it must run before their change is applied to that, and not concurrently with any other change.
-func (a *authenticator) mapSubjects(changed []users.User) {
+// mapSubjects maps the subjects of the current roles, and removes the other mappings of the old ones.
+func (a *authenticator) mapSubjects(oldRoles, currentRoles []role.Role) {
 	for _, name := range []string{role.AccountInside, role.AccountOutside} {
-		mappingsOf := func(u users.User) []role.Mapping {
-			if len(u.Access.Sources) == 0 || !u.Grantee().IsCustom() {
-				return nil
+		mappingsOf := func(roles []role.Role) (all []role.Mapping) {
+			for _, r := range roles {
+				if r.IsCustom() {
+					all = append(all, role.SourceMappings(name, r.Names[0], r.Grants.Sources)...)
+				}
 			}
-			return role.SourceMappings(name, u.Grantee().Names[0], u.Access.Sources)
+			return all
 		}
-		var old, current []role.Mapping
-		for _, u := range changed {
-			before, _ := a.directory.User(u.Key)
-			old, current = append(old, mappingsOf(before)...), append(current, mappingsOf(u)...)
-		}
+		old, current := mappingsOf(oldRoles), mappingsOf(currentRoles)
 		if len(old)+len(current) == 0 {
 			return
 		}

@@ -78,6 +78,7 @@ type Node struct {
 
 	audit       *audit.Recorder
 	confirmedAt atomic.Pointer[time.Time] // see [Node.isStale]
+	answeredAt  sync.Map                  // when each node last answered [Node.Ask], by index
 
 	restoring atomic.Bool           // this node is restoring, or has restored, the backup
 	followErr atomic.Pointer[error] // result of the last poll of the users log
@@ -128,7 +129,7 @@ func (n *Node) start() error {
 		if keys[i], err = enrol.NewKey(); err != nil {
 			return err
 		}
-		n.auth.own[keys[i].Public] = l
+		n.auth.own.Store(keys[i].Public, l)
 	}
 	options, err := n.natsOptions()
 	if err != nil {
@@ -155,6 +156,7 @@ func (n *Node) start() error {
 		return err
 	}
 	n.auth.read(func(d *users.Directory) { n.auth.importFunctions(d.Users) })
+	n.loadHosted()
 	for i, conn := range []**nats.Conn{&n.usersConn, &n.enrolConn, &n.insideConn} {
 		logError := func(_ *nats.Conn, _ *nats.Subscription, err error) { n.Log.Warn("nats error", "cause", err) }
 		if *conn, err = n.dial(keys[i], nats.Name("muster server"), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond), nats.ErrorHandler(logError)); err != nil {

@@ -121,6 +121,9 @@ func (n *Node) commitAs(ctx context.Context, key string, decide func(d *users.Di
 }
 
 func (n *Node) add(ctx context.Context, key string, r users.AddRequest) (users.Cluster, error) {
+	if err := n.auth.checkNotHosted(r.Role, r.Access); err != nil {
+		return users.Cluster{}, err
+	}
 	by, _, err := n.commitAs(ctx, key, func(d *users.Directory, by string) (users.Change, error) { return d.Add(r, by, time.Now().UTC()) })
 	if n.recordUsersOp(ctx, key, "user.add", strings.TrimSpace(r.Role+" "+r.Access.Flags()), r.Hash, err); err == nil {
 		n.Log.Info("token created", "user", r.Role, "by", by)
@@ -138,6 +141,9 @@ func (n *Node) revoke(ctx context.Context, key string, r users.RevokeRequest) (u
 }
 
 func (n *Node) setAccess(ctx context.Context, key string, r users.AccessRequest) (users.Revoked, error) {
+	if err := n.auth.checkNotHosted(r.Role, r.Access); err != nil {
+		return users.Revoked{}, err
+	}
 	by, seq, err := n.commitAs(ctx, key, func(d *users.Directory, _ string) (users.Change, error) { return d.SetAccess(r) })
 	if n.recordUsersOp(ctx, key, "user.grant", strings.TrimSpace(r.Role+" "+r.Access.Flags()), r.ID, err); err != nil {
 		return users.Revoked{}, err

@@ -20,6 +20,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/internal/cmdio"
+	"muster/internal/server/role"
 	"muster/internal/server/users"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -31,6 +32,7 @@ import (
 type Client struct {
 	flags   connection.Flags
 	timeout time.Duration
+	name    string // of the connection
 	// requestID is the request id of all changes of the command. An id is scoped to its subject,
 	// and no command changes one subject twice.
 	requestID string
@@ -64,16 +66,27 @@ func New(connFlags connection.Flags, timeout time.Duration, id *string) (*Client
 // of its requests, so a request that the user may lack permission for needs a fork.
 func (c *Client) Fork() *Client {
 	denied, cancelOnDenial := connection.Refusable(context.Background())
-	c = &Client{flags: c.flags, timeout: c.timeout, requestID: c.requestID, Denied: denied}
+	c = &Client{flags: c.flags, timeout: c.timeout, requestID: c.requestID, Denied: denied, name: users.CallConnection}
 	c.Connect = sync.OnceValue(func() (err error) {
 		// Disable the reconnect buffer, so that a request that has timed out is not sent after a
 		// reconnect.
-		if c.nc, err = c.flags.DialToAsk(nats.Name(users.CallConnection), nats.Timeout(2*time.Second), nats.ReconnectBufSize(-1), cancelOnDenial); err != nil {
+		if c.nc, err = c.flags.DialToAsk(nats.Name(c.name), nats.Timeout(2*time.Second), nats.ReconnectBufSize(-1), cancelOnDenial); err != nil {
 			return connection.DialFailed(err)
 		}
 		return nil
 	})
 	return c
+}
+
+// ConnectAsAdmin connects to the functions' own account, which has their private ops, and fails for a user
+// who is known not to be an admin. It must be the client's first use. command names the connection.
+func (c *Client) ConnectAsAdmin(command string) error {
+	if c.name = command; c.Connect() != nil {
+		return c.Connect()
+	} else if r, err := role.ParseInbox(c.nc.Opts.InboxPrefix); err == nil && r.Kind != role.Admin {
+		return cli.Exit(cli.Refused, fmt.Errorf("%s needs the role admin, and this user is %s; %s", command, r, cmdio.NothingChanged))
+	}
+	return nil
 }
 
 // Close closes the connection, if there is one.

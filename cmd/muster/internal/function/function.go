@@ -1,5 +1,5 @@
-// Package function implements `muster function`, which inspects and manages custom functions. Its
-// commands ask the registry, so they work while the function is down. Start with [Command].
+// Package function implements `muster function`, which deploys, inspects and manages custom functions.
+// Its commands ask the registry, so they work while the function is down. Start with [Command].
 package function
 
 import (
@@ -18,22 +18,27 @@ import (
 	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/screen"
 	"muster/internal/custom"
-	"muster/wire"
 )
 
 // Command holds the subcommands of `muster function`.
 type Command struct {
-	List    list    `cmd:"" help:"List the functions with their state, replicas and storage."`
-	Status  status  `cmd:"" help:"Show one function's health, queues, failures and schedules."`
-	History history `cmd:"" help:"List the changes to a function's records, newest first."`
-	Timers  timers  `cmd:"" help:"List waiting timers and schedules' ticks, soonest first."`
-	Quota   quota   `cmd:"" help:"Set how much a function may store."`
-	Remove  remove  `cmd:"" help:"Retire a stopped function, and optionally delete its data."`
+	Deploy   deploy   `cmd:"" help:"Build a function, and have the nodes run it."`
+	Rollback rollback `cmd:"" help:"Go back to an earlier version of a deployed function."`
+	Logs     logs     `cmd:"" help:"Show what a deployed function has printed."`
+	Grant    grant    `cmd:"" help:"Approve a deployed function's sends, events, subjects, origins and secrets."`
+	Test     test     `cmd:"" help:"Run the tests of a function in JavaScript or TypeScript."`
+	Run      run      `cmd:"" help:"Serve a function whose handlers are in any program on this machine."`
+	List     list     `cmd:"" help:"List the functions with their state, replicas and storage."`
+	Status   status   `cmd:"" help:"Show one function's health, queues, failures and schedules."`
+	History  history  `cmd:"" help:"List the changes to a function's records, newest first."`
+	Timers   timers   `cmd:"" help:"List waiting timers and schedules' ticks, soonest first."`
+	Quota    quota    `cmd:"" help:"Set how much a function may store."`
+	Remove   remove   `cmd:"" help:"Retire a deployed or stopped function, and optionally delete its data."`
 }
 
 // Help is printed by muster function --help.
 func (Command) Help() string {
-	return `These commands also work while the function is stopped. To call one of its ops, run muster NAME --help. To write a function, run muster new function NAME.`
+	return `To write a function, run muster new function NAME. To call one of its ops, run muster NAME --help.`
 }
 
 // Flags holds the flags that all subcommands have.
@@ -64,7 +69,7 @@ func ask[Reply any](ctx context.Context, std cli.Streams, n Named, client *calle
 	if err != nil {
 		return decoded, cli.Exit(cli.Refused, fmt.Errorf("encode the request: %w", err))
 	}
-	response, err := client.Send(ctx, wire.Subject(wire.Registry, op, n.Function), data)
+	response, err := client.Send(ctx, n.subject(op), data)
 	if err == nil {
 		if err := json.Unmarshal(response, &decoded); err != nil {
 			return decoded, fmt.Errorf("decode the reply of registry.%s: %w", op, err)
@@ -80,6 +85,15 @@ func ask[Reply any](ctx context.Context, std cli.Streams, n Named, client *calle
 		fmt.Fprint(std.Out, table(decoded, viewOf[Reply](n.Flags, std.Out), response))
 	}
 	return decoded, err
+}
+
+func printJSON[T any](std cli.Streams, value T) error {
+	text, err := caller.Encode(value)
+	if err != nil {
+		return fmt.Errorf("encode the result: %w", err)
+	}
+	cmdio.PrintJSON(std.Out, text)
+	return nil
 }
 
 func viewOf[Reply any](f Flags, out io.Writer) reply.View {

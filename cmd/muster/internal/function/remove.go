@@ -34,7 +34,7 @@ type remove struct {
 
 // Help is printed by muster function remove --help.
 func (remove) Help() string {
-	return `Stop all replicas first. Status then no longer reports the function, and its waiting triggers and effects become dead letters. Without --data its records stay, and it finds them if it starts again. If the command is interrupted while it deletes data, run it again.`
+	return `The nodes stop a deployed function and forget its versions. Stop the replicas of any other first. Status then no longer reports the function, and its waiting triggers and effects become dead letters. Without --data its records stay, and it finds them if it starts again. If the command is interrupted while it deletes data, run it again.`
 }
 
 // Run removes the function.
@@ -109,6 +109,7 @@ type eraser struct {
 // stopped identifies one period in which a function has not run, and the data that it has left.
 type stopped struct {
 	lastSeen time.Time // zero if the function is not registered
+	attempt  int       // of a deployed function, which runs until it is removed
 	streams  []*jetstream.StreamInfo
 }
 
@@ -153,7 +154,7 @@ func (e eraser) verify(ctx context.Context, want stopped) error {
 	isSame := func(a, b *jetstream.StreamInfo) bool {
 		return a.Config.Name == b.Config.Name && a.Created.Equal(b.Created)
 	}
-	if err == nil && (!now.lastSeen.Equal(want.lastSeen) || !slices.EqualFunc(now.streams, want.streams, isSame)) {
+	if err == nil && (!now.lastSeen.Equal(want.lastSeen) || now.attempt != want.attempt || !slices.EqualFunc(now.streams, want.streams, isSame)) {
 		return cli.Exit(cli.Conflict, fmt.Errorf("the function %s has changed in the meantime; no data was deleted", e.function))
 	}
 	return err
@@ -162,7 +163,7 @@ func (e eraser) verify(ctx context.Context, want stopped) error {
 // probeTimeout is how long a replica has to reveal itself.
 const probeTimeout = time.Second
 
-// observe fails if the function is running.
+// observe fails if the function is running outside the nodes.
 func (e eraser) observe(ctx context.Context) (s stopped, err error) {
 	for _, name := range dataStreams(e.function) {
 		stream, err := e.js.Stream(ctx, name)
@@ -175,6 +176,10 @@ func (e eraser) observe(ctx context.Context) (s stopped, err error) {
 	var status wire.FunctionStatus
 	if err := e.client.Request(ctx, wire.Subject(wire.Registry, "status", e.function), nil, &status); err != nil && !caller.HasCode(err, wire.RecordNotFound) {
 		return s, err
+	}
+	if status.Deployment != nil && !slices.ContainsFunc(status.Versions, isExternal) {
+		s.attempt = status.Deployment.Attempt
+		return s, nil
 	}
 	// After an outage of the registry, a running replica has no recent report.
 	probeCtx, cancel := context.WithTimeout(ctx, probeTimeout)

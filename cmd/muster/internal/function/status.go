@@ -4,14 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"muster/cmd/muster/call/reply"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/internal/caller"
-	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/screen"
+	"muster/internal/deployment"
 	"muster/internal/health"
 	"muster/wire"
 )
@@ -38,11 +40,7 @@ func (c list) Run(ctx context.Context, std cli.Streams) error {
 	}
 	switch {
 	case !c.Output.UseTable(std.Out):
-		text, err := caller.Encode(all)
-		if err != nil {
-			return fmt.Errorf("encode the list of functions: %w", err)
-		}
-		cmdio.PrintJSON(std.Out, text)
+		return printJSON(std, all)
 	case len(all.Functions) == 0:
 		fmt.Fprintln(std.Out, "There are no functions. To write one, run muster new function NAME.")
 	default:
@@ -88,7 +86,7 @@ type status struct{ Named }
 
 // Help is printed by muster function status --help.
 func (status) Help() string {
-	return `A function is healthy if a replica has reported within the last 10 s, none reports a problem, and it has no dead letters. Exit codes: 0 healthy, 1 it needs attention or its state is unknown, 3 no such function, 5 NATS is unreachable.`
+	return `A function is healthy if a node hosts it or a replica has reported within the last 10 s, none reports a problem, and it has no dead letters. Exit codes: 0 healthy, 1 it needs attention or its state is unknown, 3 no such function, 5 NATS is unreachable.`
 }
 
 // exitUnhealthy is the exit code of `muster status` for something that needs attention or is unknown.
@@ -142,6 +140,29 @@ func statusTable(s wire.FunctionStatus, v reply.View, _ []byte) string {
 		}
 		add("schedule", screen.Cell{Text: text})
 	}
+	if d := s.Deployment; d != nil {
+		for _, node := range d.Nodes {
+			add("node", screen.Cell{Text: node.Node + " " + describeNode(node)})
+		}
+		for _, version := range slices.Backward(d.Versions) {
+			add("version", screen.Cell{Text: describeVersion(version, d.Live, v.Now)})
+		}
+		add("last refusal", screen.Cell{Text: d.Refusal})
+		add("grants", screen.Cell{Text: deployment.Flags(d.Grants)})
+	}
 	add("see", screen.Cell{Text: s.See})
 	return v.Screen.Table(nil, rows)
+}
+
+func describeVersion(v wire.FunctionVersion, live int, now time.Time) string {
+	text := fmt.Sprintf("v%d, deployed %s", v.Number, screen.Ago(now.Sub(v.Time)))
+	if v.By != "" {
+		text += " by " + v.By
+	}
+	if v.Number == live {
+		text += ", live"
+	} else if v.RolledBack {
+		text += ", rolled back"
+	}
+	return text
 }

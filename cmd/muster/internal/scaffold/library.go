@@ -17,7 +17,7 @@ var libraryModules = strings.Fields(`
 	github.com/prometheus/client_model github.com/prometheus/common github.com/prometheus/procfs
 	github.com/synadia-io/orbit.go/jetstreamext
 	github.com/synadia-io/orbit.go/natsext go.yaml.in/yaml/v4 golang.org/x/crypto golang.org/x/net
-	golang.org/x/sync golang.org/x/sys google.golang.org/protobuf`)
+	golang.org/x/sync golang.org/x/sys golang.org/x/text google.golang.org/protobuf`)
 
 // librarySources returns the contents of all files in muster, by path.
 func librarySources(muster fs.FS) (map[string][]byte, error) {

@@ -57,7 +57,7 @@ func Install(vm *sobek.Runtime, random io.Reader) error {
 }
 
 func load(vm *sobek.Runtime, name, source string, random io.Reader) *sobek.Object {
-	value, err := vm.RunScript(name, source)
+	value, err := vm.RunScript("muster:"+name, source) // the prefix keeps it out of stack traces
 	throwIf(err)
 	define, _ := sobek.AssertFunction(value)
 	exports, err := define(sobek.Undefined(), natives(vm, random))

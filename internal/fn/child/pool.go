@@ -1,0 +1,139 @@
+// Package child runs a guest in child processes, and kills one that exceeds its limits. Start with [Pool].
+//
+// No engine can be trusted to stop its guest: a recursion in wazero, or a regular expression in sobek,
+// ignores an interrupt and can stall the whole process. A kill always works.
+package child
+
+import (
+	"context"
+	"io"
+	"os/exec"
+	"sync/atomic"
+	"time"
+
+	"muster/internal/fn/protocol"
+	"muster/wire"
+)
+
+// Config describes the processes of a pool.
+type Config struct {
+	// Command returns the command for a new process. The pool connects its standard streams.
+	Command func() (*exec.Cmd, error)
+	// Sandboxed means that the command is from package sandbox. It then prints an empty line once it has
+	// compiled its module, and the limits on CPU time, memory and output apply.
+	Sandboxed bool
+	Log       func() io.Writer  // returns the destination of one process's standard error
+	Fault     func(text string) // is called when a process has been lost; may be nil
+}
+
+const (
+	maxProcesses = 4
+	// A request that has waited for growAfter gets another process. One process is faster than several for
+	// ordinary handlers, but a slow handler must not hold up the other keys.
+	growAfter   = 50 * time.Millisecond
+	shrinkAfter = 10 * time.Second // without such a wait
+	maxWait     = 2 * time.Second
+)
+
+// Pool starts a guest's processes on demand. Each handles one request at a time.
+type Pool struct {
+	config   Config
+	idle     chan *process
+	slots    chan struct{}   // has an element for each process
+	waitedAt atomic.Int64    // when a request last waited for growAfter, in Unix nanoseconds
+	open     context.Context //nolint:containedctx // its end kills the processes
+	close    context.CancelFunc
+}
+
+// New returns a pool without processes.
+func New(c Config) *Pool {
+	p := &Pool{config: c, idle: make(chan *process, maxProcesses), slots: make(chan struct{}, maxProcesses)}
+	p.open, p.close = context.WithCancel(context.Background())
+	return p
+}
+
+// Ask implements [protocol.Guest].
+func (p *Pool) Ask(request protocol.Request) (protocol.Reply, error) {
+	if p.open.Err() != nil {
+		return protocol.Reply{}, wire.Errorf(wire.Busy, "this version of the function has stopped; try again")
+	}
+	proc, err := p.acquire()
+	if err != nil {
+		return protocol.Reply{}, err
+	}
+	reply, failure := proc.ask(request)
+	if failure != nil {
+		p.discard(proc)
+		p.fault(failure.Message)
+		return reply, failure
+	}
+	if len(p.slots) > 1 && time.Since(time.Unix(0, p.waitedAt.Load())) > shrinkAfter {
+		p.discard(proc)
+	} else {
+		p.idle <- proc
+	}
+	return reply, nil
+}
+
+// acquire returns an idle process, or a new one.
+func (p *Pool) acquire() (*process, error) {
+	wait, hasWaited := time.NewTimer(growAfter), false
+	defer wait.Stop()
+	for {
+		var slots chan struct{} // nil while the request may not start a process
+		if hasWaited || len(p.slots) == 0 {
+			slots = p.slots
+		}
+		select {
+		case proc := <-p.idle:
+			if !proc.hasEnded() {
+				return proc, nil
+			} else if p.discard(proc); proc.violation() != nil {
+				p.fault("between two requests, the function " + proc.violation().text)
+			}
+		case slots <- struct{}{}:
+			proc, err := start(p.open, p.config)
+			if err != nil {
+				<-p.slots
+				return nil, wire.Errorf(wire.Busy, "cannot start a process for the function: %v", err)
+			}
+			return proc, nil
+		case <-wait.C:
+			if hasWaited {
+				return nil, wire.Errorf(wire.Busy, "all %d processes of the function are busy; try again", maxProcesses)
+			}
+			hasWaited = true
+			p.waitedAt.Store(time.Now().UnixNano())
+			wait.Reset(maxWait)
+		}
+	}
+}
+
+func (p *Pool) fault(text string) {
+	if p.config.Fault != nil && p.open.Err() == nil {
+		p.config.Fault(text)
+	}
+}
+
+func (p *Pool) discard(proc *process) {
+	proc.kill()
+	<-p.slots
+}
+
+// StopIdle stops the processes that have no request.
+func (p *Pool) StopIdle() {
+	for {
+		select {
+		case proc := <-p.idle:
+			p.discard(proc)
+		default:
+			return
+		}
+	}
+}
+
+// Close kills all processes, which fails the running requests.
+func (p *Pool) Close() {
+	p.close()
+	p.StopIdle()
+}

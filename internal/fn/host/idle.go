@@ -1,0 +1,100 @@
+package host
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/go-json-experiment/json"
+
+	"muster/internal/custom"
+	"muster/runtime/store"
+)
+
+// This file tells a node whether it may stop a replica. It reads the background work from storage, so
+// the answer also covers what a replica on a failed node has left undone.
+
+const (
+	// maxIdleTimers keeps a replica running whose timers would take long to load again.
+	maxIdleTimers = 10_000
+	// maxIdle is the longest stop. Each start also restores the stored schemas, and saves the reactions' cursors.
+	maxIdle = time.Hour
+)
+
+// IdleFor returns for how long the function has no background work, unless its streams change. It
+// returns 0 if it has work now, or if that is unknown.
+func (r *Replica) IdleFor(ctx context.Context) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	if report := r.latest.Load(); report == nil || len(report.Problems) > 0 || r.problems.isBusy() {
+		return 0
+	}
+	if entry, err := r.bucket.After(ctx, outboxPrefix+"*", 0); err != nil || entry.Revision != 0 {
+		return 0
+	}
+	now := r.now()
+	due := []time.Time{now.Add(maxIdle), r.timers.nextDue(now.Add(maxIdle)), r.nextExpiry(ctx, now)}
+	for _, s := range r.def.Schedules {
+		var tick custom.Tick
+		if !r.readJSON(ctx, custom.SchedulePrefix+s.ID(), &tick) {
+			return 0
+		}
+		due = append(due, tick.Due)
+	}
+	for _, reaction := range r.reactions {
+		var cursor custom.Cursor
+		if !r.readJSON(ctx, cursorPrefix+reaction.kind, &cursor) {
+			return 0
+		} else if page, err := reaction.read(ctx, &cursor); err != nil || len(page.Events) > 0 || page.More || page.Gap {
+			return 0
+		}
+	}
+	if first := slices.MinFunc(due, time.Time.Compare); first.After(now) {
+		return first.Sub(now)
+	}
+	return 0
+}
+
+func (h *host) readJSON(ctx context.Context, key string, into any) bool {
+	stored, err := store.Read(ctx, h.bucket, key)
+	return err == nil && json.Unmarshal(stored.Value, into) == nil
+}
+
+// nextDue returns when the first timer is due, or limit if that is earlier. It returns the zero time if the
+// replica should keep running.
+func (t *timers) nextDue(limit time.Time) time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case !t.loaded.Load() || len(t.firing) > 0 || len(t.queue.byDue) > maxIdleTimers:
+		return time.Time{}
+	case len(t.queue.byDue) > 0 && time.UnixMilli(t.queue.byDue[0].due).Before(limit):
+		return time.UnixMilli(t.queue.byDue[0].due)
+	}
+	return limit
+}
+
+// nextExpiry returns when to sweep again. The oldest revision may be that of a record which has changed
+// since, so it gives only a lower bound.
+func (h *host) nextExpiry(ctx context.Context, now time.Time) time.Time {
+	if h.def.Expiry == 0 {
+		return now.Add(maxIdle)
+	}
+	oldest, err := h.bucket.After(ctx, "*", 0)
+	switch expires := oldest.Time.Add(h.def.Expiry); {
+	case err != nil:
+		return time.Time{}
+	case oldest.Revision == 0:
+		return now.Add(maxIdle)
+	case expires.After(now):
+		return expires
+	}
+	return now.Add(max(h.def.Expiry/10, maxSweepPause))
+}
+
+// isBusy reports whether the user's code is running, or background work is being retried.
+func (p *problems) isBusy() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.running)+len(p.failing) > 0
+}

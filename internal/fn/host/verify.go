@@ -1,0 +1,63 @@
+package host
+
+import (
+	"context"
+	"errors"
+
+	"muster/internal/fn/core"
+	"muster/runtime"
+	"muster/wire"
+)
+
+// Verify returns an error if def must not replace live, because it cannot read a sample of the stored
+// records. live is nil if no version is live, or if that one does not start. With create, Verify first
+// has the function's storage created. The error is retryable if it says nothing about def.
+func Verify(ctx context.Context, def, live *core.Function, o Options, create bool) error {
+	bus, err := connect(def.Name, o, runtime.Options{})
+	if err != nil {
+		return wire.Errorf(wire.Unavailable, "%v", err)
+	}
+	defer closeBus(bus) //nolint:errcheck // it has no write in flight
+	if create {
+		if isKnown, err := createSmall(ctx, bus, def.Name); err != nil {
+			return err
+		} else if !isKnown {
+			return wire.Errorf(wire.Unavailable, "the registry has not created the function's streams")
+		}
+	}
+	h := newHost(def, bus, o.Log)
+	var sample []wire.Revision
+	if err = bus.Account().Use(ctx, h.function("").Buckets[0]); err == nil {
+		sample, err = h.sample(ctx)
+	}
+	if err != nil {
+		return wire.Errorf(wire.Unavailable, "cannot read the records: %s", wire.AsError(err).Message)
+	}
+	return checkSample(def, live, sample)
+}
+
+// checkSample refuses a single record only if it is known not to be corrupt.
+func checkSample(def, live *core.Function, sample []wire.Revision) error {
+	read := func(f *core.Function, r wire.Revision) error {
+		record, err := f.Decode(r.Value)
+		if err == nil {
+			_, err = f.Current(record)
+		}
+		return err
+	}
+	unreadable := 0
+	for _, r := range sample {
+		err := read(def, r)
+		problem, isProblem := errors.AsType[*core.DecodeError](err)
+		if e, isGuestFailure := errors.AsType[*wire.Error](err); isGuestFailure && !isProblem {
+			return e
+		} else if !isProblem {
+			continue
+		}
+		unreadable++
+		if problem.IsNewer || live == nil && unreadable >= minUnreadable || live != nil && read(live, r) == nil {
+			return wire.Errorf(wire.CorruptRecord, "it cannot read the stored records: that of the %s %.64q %s", def.Key, core.KeyOf(r.Key), problem.Problem)
+		}
+	}
+	return nil
+}

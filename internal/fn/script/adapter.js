@@ -1,0 +1,157 @@
+/// <reference path="./muster.d.ts" />
+// This file implements the guest protocol for a function's default export. It evaluates to a function that
+// script.go calls before the user's code runs.
+
+/**
+ * @typedef {import("muster").Definition} Definition
+ * @typedef {import("muster").Fields} Fields
+ * @typedef {import("muster").Call} Call
+ * @typedef {{seq: number, type: string, op: string, kind: string, key: string, id: string, time: string, caller?: string,
+ *   record?: Fields, version: number, body: Fields, before?: Fields, after?: Fields}} Request
+ * @typedef {object} Native
+ * @property {(what: string, value: unknown) => string} encode returns JSON, or throws
+ * @property {(text: string) => void} print
+ * @property {(stack?: string) => string} place returns FILE:LINE in the user's code, of a stack trace or of the caller
+ */
+
+(/** @param {Native} native */ function (native) {
+  "use strict";
+
+  /** An error that is meant for the caller. */
+  class Refusal extends Error {
+    /** @param {string} code @param {string} message @param {string} [field] */
+    constructor(code, message, field) {
+      super(message);
+      this.code = String(code);
+      this.field = field;
+    }
+  }
+
+  /** @param {unknown} value */
+  function show(value) {
+    if (value instanceof Error) return value.stack || String(value);
+    if (value instanceof Map || value instanceof Set) return show([...value]);
+    try {
+      return typeof value === "object" ? JSON.stringify(value, (_, v) => (typeof v === "bigint" ? `${v}n` : v)) : String(value);
+    } catch {
+      return "[an object that cannot be shown]";
+    }
+  }
+
+  /** @param {unknown[]} values */
+  const log = (...values) => native.print(values.map(show).join(" "));
+  /** @param {string} name @param {string} advice */
+  const missing = (name, advice) => () => {
+    throw new TypeError(`a handler cannot call ${name}; ${advice}`);
+  };
+  Object.assign(globalThis, {
+    console: { log, info: log, debug: log, warn: log, error: log },
+    fetch: missing("fetch", 'use c.fetch(request, "OP"), which passes the response to that private op'),
+    setTimeout: missing("setTimeout", "use c.setTimer"),
+    setInterval: missing("setInterval", "use schedules"),
+  });
+
+  /** The caller learns only the kind and the place of an exception, because its message may quote a record.
+   * @param {unknown} e */
+  function failure(e) {
+    if (e instanceof Refusal) return { code: e.code, message: e.message, field: e.field, at: native.place(e.stack) };
+    log(e);
+    if (!(e instanceof Error)) return { message: "it threw a value that is no Error; see its log" };
+    const isOurs = e.name === "EncodingError";
+    return { code: isOurs && "code" in e ? e.code : undefined, message: isOurs ? e.message : `it threw ${e.name}; see its log`, at: native.place(e.stack) };
+  }
+
+  const tables = /** @type {const} */ ({ ops: undefined, reads: "read", private: "private" });
+
+  /** @param {Definition} f */
+  function load(f) {
+    if (typeof f !== "object" || f === null) throw new Error("the main file must have a default export such as { name, ops }");
+    const { ops, reads, private: _, on = {}, upgrades = {}, expire, ...rest } = f;
+    /** @type {Map<string, {run: import("muster").Handler<Fields, Call>, kind?: string}>} */
+    const handlers = new Map();
+    /** @type {Record<string, object>} */
+    const described = {};
+    for (const [table, kind] of Object.entries(tables)) {
+      for (const [name, op] of Object.entries(f[/** @type {keyof typeof tables} */ (table)] ?? {})) {
+        const { run, ...details } = typeof op === "function" ? { run: op } : { ...op };
+        if (typeof run !== "function") throw new Error(`${table}.${name} must be a function, or an object with the function run`);
+        if (handlers.has(name)) throw new Error(`there are two ops named ${name}`);
+        handlers.set(name, { run, kind });
+        described[name] = { ...details, kind };
+      }
+    }
+    for (const [kind, reaction] of Object.entries(on)) {
+      if (typeof reaction !== "function") throw new Error(`on.${kind} must be a function`);
+    }
+    const version = Object.keys(upgrades).length + 1;
+    for (let v = 2; v <= version; v++) {
+      if (typeof upgrades[v] !== "function") throw new Error(`upgrades must have a function for each version from 2 on, and lacks ${v}`);
+    }
+    return { handlers, on, upgrades, description: { ...rest, ops: described, on: Object.keys(on), version, expire_ms: expire } };
+  }
+
+  /** @param {Request} r @param {boolean} exists @param {string[]} actions @returns {Call} */
+  function newCall(r, exists, actions) {
+    let bytes = 0;
+    /** An action is encoded at once, so later changes to its body do not affect it.
+     * @param {{do: string, [field: string]: unknown}} action */
+    function add(action) {
+      const text = native.encode(`the ${action.do}`, { ...action, at: native.place() });
+      if ((bytes += text.length) > 300000) throw new Refusal("TooLarge", "the handler's actions are too large; spread them over several requests");
+      actions.push(text);
+    }
+    /** @param {unknown} value @param {string} what */
+    function text(value, what) {
+      if (typeof value !== "string") throw new TypeError(`${what} must be a string`);
+      return value;
+    }
+    /** @param {unknown} result @param {unknown} failure */
+    const replyTo = (result, failure) => ({ result: text(result ?? "", "the name of the result's op"), failure: text(failure ?? "", "the name of the failure's op") });
+    return {
+      key: r.key, id: r.id, caller: r.caller ?? "", exists,
+      get time() { return new Date(r.time); },
+      error: (code, message) => new Refusal(code, message ?? code),
+      invalid: (field, message) => new Refusal("InvalidRequest", `field ${field} ${message}`, String(field)),
+      send: (op, body, key, result, failure) =>
+        add({ do: "send", op: text(op, "the op"), body, keys: [key].flat().map((k) => text(k, "the key of a send")), ...replyTo(result, failure) }),
+      fetch: (request, result, failure) => add({ do: "fetch", body: typeof request === "string" ? { url: request } : request, ...replyTo(result, failure) }),
+      setTimer(name, ms, op, body) {
+        if (typeof ms !== "number") throw new TypeError("the delay of a timer must be a number of milliseconds");
+        add({ do: "timer", name: text(name, "the timer's name"), delay_ms: ms, op: text(op, "the op"), body });
+      },
+      cancelTimer: (name) => add({ do: "cancel", name: text(name, "the timer's name") }),
+      delete: () => add({ do: "delete" }),
+    };
+  }
+
+  /** @param {Definition} definition @returns {(r: Request) => string | Promise<string>} the fields of each reply */
+  return function serve(definition) {
+    const { handlers, on, upgrades, description } = load(definition);
+    /** @param {unknown} e */
+    const fail = (e) => `"error":${native.encode("the error", failure(e))}`;
+    return function (r) {
+      /** @type {string[]} */
+      const actions = [];
+      /** @type {object} */
+      let record = r.record ?? {};
+      const op = handlers.get(r.op);
+      /** @param {unknown} reply */
+      function finish(reply) {
+        const changed = op?.kind === "read" || r.type === "event" ? "" : `"record":${native.encode("the record", record)},`;
+        const isReplied = op !== undefined && reply !== undefined && (op.kind !== "private" || (typeof reply === "object" && !Array.isArray(reply)));
+        return `${changed}${isReplied ? `"reply":${native.encode("the reply", reply)},` : ""}"actions":[${actions}]`;
+      }
+      try {
+        if (r.type === "describe") return `"function":${native.encode("the function", description)}`;
+        /** @type {unknown} */
+        let result;
+        if (op) result = op.run(newCall(r, r.record !== undefined, actions), /** @type {Fields} */ (record), r.body);
+        else if (r.type === "event") result = on[r.kind](newCall(r, r.after !== undefined, actions), r.before ?? {}, r.after ?? {});
+        else for (let v = r.version + 1; v <= description.version; v++) record = upgrades[v](/** @type {never} */ (record));
+        return result instanceof Promise ? result.then(finish).catch(fail) : finish(result);
+      } catch (e) {
+        return fail(e);
+      }
+    };
+  };
+});

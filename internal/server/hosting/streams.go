@@ -1,0 +1,93 @@
+package hosting
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	"muster/internal/ctxtime"
+	"muster/internal/custom"
+	"muster/runtime/pulse"
+	"muster/wire"
+)
+
+// This file finds the work that no request announces. One look at the node's own copies of the streams
+// replaces the polls of all idle functions, and needs no message.
+
+// activity is what the node's server says about its streams.
+type activity struct {
+	streams map[string]streamMark
+	pending map[string]bool // the consumers of triggers that have work; only their leaders know all of it
+}
+
+// streamMark changes when a stream gets a message, or is replaced.
+type streamMark struct {
+	created  time.Time
+	last     uint64
+	messages uint64
+}
+
+func (h *Host) observe() (a activity, err error) {
+	a = activity{streams: map[string]streamMark{}, pending: map[string]bool{}}
+	visit := func(withConsumers bool, f func(*server.StreamDetail)) {
+		var info *server.JSInfo
+		if info, err = h.LocalStreams(withConsumers); err == nil {
+			for _, account := range info.AccountDetails {
+				for i := range account.Streams {
+					f(&account.Streams[i])
+				}
+			}
+		}
+	}
+	visit(false, func(s *server.StreamDetail) { a.streams[s.Name] = streamMark{s.Created, s.State.LastSeq, s.State.Msgs} })
+	if a.streams[wire.StreamTriggers].messages > 0 {
+		visit(true, func(s *server.StreamDetail) {
+			for _, c := range s.Consumer {
+				if s.Name == wire.StreamTriggers && (c.NumPending > 0 || c.NumAckPending > 0) {
+					a.pending[c.Name] = true
+				}
+			}
+		})
+	}
+	return a, err
+}
+
+// hasWork reports whether a function that reacts to the given kinds has work, or has had some since before.
+func (a activity) hasWork(before activity, function string, kinds []string, takesSubjects bool) bool {
+	watched := []string{wire.BucketStream(custom.Bucket(function))}
+	for _, kind := range kinds {
+		if slices.Contains(custom.BuiltInKinds, kind) {
+			watched = append(watched, wire.StreamEvents)
+		} else {
+			watched = append(watched, custom.EventStream(kind))
+		}
+	}
+	hasChanged := func(stream string) bool {
+		return a.streams[stream].last != before.streams[stream].last || !a.streams[stream].created.Equal(before.streams[stream].created)
+	}
+	return slices.ContainsFunc(watched, hasChanged) || takesSubjects && a.streams[custom.SourceStream(function)].messages > 0 ||
+		a.pending[wire.DurableTriggers(function)] || a.pending[wire.DurableTriggers(custom.Jobs(function))]
+}
+
+// watchStreams wakes the instances that have work, until ctx ends.
+func (h *Host) watchStreams(ctx context.Context) {
+	var before activity
+	for ctxtime.Sleep(ctx, pulse.Align(pollInterval)) {
+		var active []*instance
+		for _, f := range h.all() {
+			active = append(active, slices.DeleteFunc(f.snapshot(), func(i *instance) bool { return !i.isActive() })...)
+		}
+		if len(active) == 0 {
+			continue
+		}
+		now, err := h.observe()
+		for _, i := range active {
+			if err != nil || now.hasWork(before, i.name, i.def.Kinds(), len(i.def.Subscriptions) > 0) {
+				i.demand.noteWork()
+			}
+		}
+		before = now
+	}
+}
