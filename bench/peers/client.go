@@ -101,6 +101,9 @@ func (c *Client) Run(args RunArgs, reply *RunReply) error {
 func (c *Client) Check(struct{}, *struct{}) error {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
+	if counters := c.callers[0].counters; counters != nil {
+		return counters.check(ctx)
+	}
 	return c.forEachCaller(maxCallers, func(cl *caller) error { return cl.checkAll(ctx) })
 }
 
@@ -128,15 +131,20 @@ func serveClient(encoded string) error {
 	defer cancel()
 	var cache sync.Map // the records that this process last wrote; used only for etcd
 	stores := make([]store, cfg.Connections)
-	for i := range stores {
-		var err error
-		if stores[i], err = openStore(ctx, cfg, cfg.Access.URLs[i%len(cfg.Access.URLs)], &cache); err != nil {
-			return err
+	var counters *counterClient
+	if cfg.Access.Ingress != "" {
+		counters = newCounterClient(cfg.Access)
+	} else {
+		for i := range stores {
+			var err error
+			if stores[i], err = openStore(ctx, cfg, cfg.Access.URLs[i%len(cfg.Access.URLs)], &cache); err != nil {
+				return err
+			}
 		}
 	}
 	client := &Client{}
 	for i := range cfg.Callers {
-		client.callers = append(client.callers, &caller{store: stores[i%len(stores)], id: cfg.First + i, acked: map[agent]wire.State{}})
+		client.callers = append(client.callers, &caller{store: stores[i%len(stores)], counters: counters, id: cfg.First + i, acked: map[agent]wire.State{}})
 	}
 	server := rpc.NewServer()
 	if err := server.Register(client); err != nil {
@@ -188,13 +196,15 @@ func startClients(ctx context.Context, s system, a access) (pool clientPool, sto
 	return pool, stop, nil
 }
 
-// run runs w in all client processes, and checks that no acknowledged change was lost.
-func (c clientPool) run(w workload, duration time.Duration) (m measurement, err error) {
+// run runs w in all client processes, and checks that no acknowledged change was lost. It
+// counts the CPU time of the processes in serverPIDs.
+func (c clientPool) run(w workload, duration time.Duration, serverPIDs []int) (m measurement, err error) {
 	replies := make([]RunReply, len(c))
+	cpuBefore := cpuTime(serverPIDs)
 	err = c.forEach(func(i int) error {
 		return c[i].Call("Client.Run", RunArgs{w.name, w.callers / len(c), duration}, &replies[i])
 	})
-	m.duration = duration
+	m.duration, m.cpu = duration, cpuTime(serverPIDs)-cpuBefore
 	for _, r := range replies {
 		m.latencies, m.duration, m.total = append(m.latencies, r.Latencies...), max(m.duration, r.Duration), m.total+r.Total
 	}

@@ -5,6 +5,8 @@
 // The systems run one at a time on this machine, each with a new, empty store. A record maps agent
 // names to their desired states, and a change sets the state of one agent. If a system acknowledges
 // a change that is later missing from the record, the table marks that measurement as failed.
+//
+// The setup "counter" instead compares a JavaScript counter over HTTP with a Durable Object in workerd.
 package main
 
 import (
@@ -33,7 +35,7 @@ func main() {
 	defer stop()
 	// kindTunedEtcd is etcd with clients that cache revisions and back off. kindLoop is the
 	// read-modify-write loop on NATS KV.
-	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTunedEtcd, kindLoop}, setups: availableSetups(), only: regexp.MustCompile(""), warmUp: 2 * time.Second, stderr: os.Stderr}
+	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTunedEtcd, kindLoop, kindWorkerd}, setups: availableSetups(), only: regexp.MustCompile(""), warmUp: 2 * time.Second, stderr: os.Stderr}
 	flag.IntVar(&b.rounds, "rounds", 3, "number of times each system is measured; the table shows medians")
 	flag.DurationVar(&b.time, "time", time.Second, "duration of each measurement in a round")
 	flag.Func("muster", "`path` of a muster binary to measure instead of this checkout; repeat to compare several", func(path string) error {
@@ -41,9 +43,13 @@ func main() {
 		b.musters = append(b.musters, path)
 		return errors.Join(err, checkExecutable(path))
 	})
-	flag.Func("store", "`setup` to measure: server, node, cluster, memory, disk or slow (default: one table for each)", func(name string) error {
+	flag.Func("workerd", "`path` of a workerd binary (default: install version "+workerdVersion+" with npm)", func(path string) error {
+		b.workerd = path
+		return checkExecutable(path)
+	})
+	flag.Func("store", "`setup` to measure: server, node, cluster, counter, memory, disk or slow (default: one table for each)", func(name string) error {
 		if b.setups = slices.DeleteFunc(availableSetups(), func(s setup) bool { return s.name != name }); len(b.setups) == 0 {
-			return errors.New("must be server, node, cluster, memory, disk or slow; memory requires a tmpfs at /dev/shm, and slow requires strace")
+			return errors.New("must be server, node, cluster, counter, memory, disk or slow; memory requires a tmpfs at /dev/shm, and slow requires strace")
 		}
 		return nil
 	})
@@ -81,6 +87,7 @@ type bench struct {
 	time    time.Duration // duration of each measurement in a round
 	warmUp  time.Duration // how long a system is under load before it is measured
 	musters []string      // paths of muster binaries; if empty, this checkout is built
+	workerd string        // path of the workerd binary; if empty, it is installed
 	stderr  io.Writer     // receives build output and the causes of failures
 }
 
@@ -99,7 +106,7 @@ func (b bench) run(ctx context.Context, out io.Writer) error {
 		tools = append(tools, "muster/cmd/muster")
 		b.musters = []string{filepath.Join(binDir, "muster")}
 	}
-	if slices.Contains(b.kinds, kindEtcd) {
+	if b.measures(kindEtcd) {
 		tools = append(tools, "go.etcd.io/etcd/server/v3")
 	}
 	build := exec.CommandContext(ctx, "go", append([]string{"build", "-o", binDir}, tools...)...)
@@ -107,14 +114,20 @@ func (b bench) run(ctx context.Context, out io.Writer) error {
 	if err := build.Run(); err != nil {
 		return fmt.Errorf("build the servers (run this with go -C bench/peers run .): %w", err)
 	}
-	fmt.Fprintf(out, "%s, %d cores, %s; NATS server %s, etcd %s; %d callers on %d connections, %v a figure in each of %d rounds\n", runtime.GOARCH, runtime.NumCPU(), runtime.Version(),
-		serverVersion(ctx, binDir, natsProgram), serverVersion(ctx, binDir, etcdProgram), callers, connections, b.time, b.rounds)
+	if b.measures(kindWorkerd) && b.workerd == "" {
+		if !canInstallWorkerd() {
+			fmt.Fprintln(b.stderr, "workerd is left out, because installing it needs npm on linux/amd64; name a binary with --workerd")
+			b.kinds = slices.DeleteFunc(slices.Clone(b.kinds), func(k kind) bool { return k == kindWorkerd })
+		} else if b.workerd, err = installWorkerd(ctx, binDir); err != nil {
+			return err
+		}
+	}
+	fmt.Fprintf(out, "%s, %d cores, %s; NATS server %s, etcd %s, workerd %s; %d callers on %d connections (over HTTP, one each), %v a figure in each of %d rounds\n",
+		runtime.GOARCH, runtime.NumCPU(), runtime.Version(), serverVersion(ctx, filepath.Join(binDir, natsProgram)), serverVersion(ctx, filepath.Join(binDir, etcdProgram)),
+		serverVersion(ctx, b.workerd), callers, connections, b.time, b.rounds)
 	failed := false
 	for _, setup := range b.setups {
-		t := table{title: setup.title, workloads: setup.workloads, results: map[cell]*result{}}
-		t.systems = slices.DeleteFunc(systems(setup, binDir, b.musters), func(s system) bool {
-			return !slices.Contains(b.kinds, s.kind) || len(b.workloadsOf(s, setup)) == 0
-		})
+		t := table{title: setup.title, systems: b.systemsOf(setup, binDir), workloads: columns(setup.workloads...), results: map[cell]*result{}}
 		for range b.rounds {
 			for _, s := range t.systems {
 				if err := b.measure(ctx, s, setup, &t); ctx.Err() != nil {
@@ -135,13 +148,27 @@ func (b bench) run(ctx context.Context, out io.Writer) error {
 
 // serverVersion returns the last word on the first line of a server's --version output, or "left
 // out" if that command fails, as it does for a server that was not built.
-func serverVersion(ctx context.Context, binDir, name string) string {
-	out, err := exec.CommandContext(ctx, filepath.Join(binDir, name), "--version").Output()
+func serverVersion(ctx context.Context, program string) string {
+	out, err := exec.CommandContext(ctx, program, "--version").Output()
 	first, _, _ := strings.Cut(string(out), "\n")
 	if words := strings.Fields(first); err == nil && len(words) > 0 {
 		return strings.TrimPrefix(words[len(words)-1], "v")
 	}
 	return "left out"
+}
+
+// systemsOf returns the systems to measure in a setup.
+func (b bench) systemsOf(setup setup, binDir string) []system {
+	return slices.DeleteFunc(systems(setup, binDir, b.workerd, b.musters), func(s system) bool {
+		return !slices.Contains(b.kinds, s.kind) || len(b.workloadsOf(s, setup)) == 0
+	})
+}
+
+// measures reports whether any of the setups has a system of kind k.
+func (b bench) measures(k kind) bool {
+	return slices.Contains(b.kinds, k) && slices.ContainsFunc(b.setups, func(s setup) bool {
+		return slices.ContainsFunc(systems(s, "", "", nil), func(s system) bool { return s.kind == k })
+	})
 }
 
 // workloadsOf returns the workloads to measure for s. It leaves out those that have too few callers
@@ -169,7 +196,7 @@ func (b bench) measure(ctx context.Context, s system, setup setup, t *table) err
 		return err
 	}
 	defer stopClients()
-	if _, err := clients.run(ownRecords, b.warmUp); err != nil {
+	if _, err := clients.run(setup.workloads[0], b.warmUp, nil); err != nil {
 		fmt.Fprintf(b.stderr, "%s, during warm-up: %v\n", s.name, err)
 	}
 	for _, w := range b.workloadsOf(s, setup) {
@@ -177,7 +204,7 @@ func (b bench) measure(ctx context.Context, s system, setup setup, t *table) err
 		if w.countsFsyncs {
 			stopCounting = countFsyncs(ctx, servers.storePIDs)
 		}
-		m, err := clients.run(w, b.time)
+		m, err := clients.run(w, b.time, servers.storePIDs)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -190,7 +217,9 @@ func (b bench) measure(ctx context.Context, s system, setup setup, t *table) err
 		if err != nil {
 			fmt.Fprintf(b.stderr, "%s, %s, %s: %v\n", setup.title, s.name, w.name, err)
 		}
-		t.add(cell{s.name, w.name}, w.summarize(m), err)
+		for _, column := range columns(w) {
+			t.add(cell{s.name, column.name}, column.summarize(m), err)
+		}
 	}
 	return nil
 }

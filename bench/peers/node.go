@@ -17,19 +17,21 @@ import (
 
 // This file runs Muster as `muster server`, with an operator as the callers' user.
 
-// startNodes starts the nodes and enrols the operator.
-func (s *servers) startNodes(ctx context.Context, program string) (a access, err error) {
-	muster := func(args ...string) (string, error) {
-		var stderr strings.Builder
-		cmd := exec.CommandContext(ctx, program, args...)
-		cmd.Stderr = &stderr
-		out, err := cmd.Output()
-		if err != nil {
-			return "", fmt.Errorf("muster %s: %w: %s", args[0], err, &stderr)
-		}
-		return strings.TrimSpace(string(out)), nil
+// runMuster runs a muster command and returns its output.
+func runMuster(ctx context.Context, program string, args ...string) (string, error) {
+	var stderr strings.Builder
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("muster %s: %w: %s", args[0], err, &stderr)
 	}
-	secret, err := muster("server", "keygen")
+	return strings.TrimSpace(string(out)), nil
+}
+
+// startNodes starts the nodes, each with the extra flags, and enrols the operator.
+func (s *servers) startNodes(ctx context.Context, program string, flags ...string) (a access, err error) {
+	secret, err := runMuster(ctx, program, "server", "keygen")
 	if err != nil {
 		return a, err
 	}
@@ -48,6 +50,7 @@ func (s *servers) startNodes(ctx context.Context, program string) (a access, err
 		members[i] = member{"http://" + monitor + "/readyz", []string{
 			program, "server", "--host", hosts[i], "--store", filepath.Join(s.dir, "n"+strconv.Itoa(i)), "--secret-file", secretFile, "--http", monitor, "--dns", "127.0.0.1:0",
 		}}
+		members[i].command = append(members[i].command, flags...)
 		if s.members > 1 {
 			members[i].command = append(members[i].command, "--peers", strings.Join(hosts, ","))
 		}
@@ -59,12 +62,12 @@ func (s *servers) startNodes(ctx context.Context, program string) (a access, err
 	var token string
 	// A node enrols its admin shortly after it is ready.
 	if err := retry(func() (err error) {
-		token, err = muster("user", "add", "operator:bench", "--context", a.Admin)
+		token, err = runMuster(ctx, program, "user", "add", "operator:bench", "--context", a.Admin)
 		return err
 	}); err != nil {
 		return a, err
 	}
-	_, err = muster("login", token, "--out", a.Operator)
+	_, err = runMuster(ctx, program, "login", token, "--out", a.Operator)
 	return a, err
 }
 

@@ -4,8 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
+	"os/exec"
 	"regexp"
+	"runtime"
 	"slices"
 	"testing"
 	"time"
@@ -69,12 +74,56 @@ func TestCaller_DetectsALostAcknowledgedChange(t *testing.T) {
 	}
 }
 
+func TestCounterClient_DetectsLostAndRepeatedIncrements(t *testing.T) {
+	for stored, wantErr := range map[int]bool{0: true, 1: false, 2: true} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintf(w, `{"value":%d}`, stored)
+		}))
+		defer server.Close()
+		c := newCounterClient(access{Ingress: server.URL})
+		if err := c.increment(t.Context(), "a"); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.check(t.Context()); (err != nil) != wantErr {
+			t.Errorf("the counter is %d after one increment: error %v, want one: %v", stored, err, wantErr)
+		}
+	}
+}
+
+func TestCPUTime_IncludesRunningChildren(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("needs /proc")
+	}
+	self := []int{os.Getpid()}
+	child := exec.CommandContext(t.Context(), "sh", "-c", "while :; do :; done")
+	before := cpuTime(self)
+	if err := child.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { child.Wait() }) //nolint:errcheck // the process is killed, so Wait always fails
+	const want = 100 * time.Millisecond
+	if err := retry(func() error {
+		if used := cpuTime([]int{child.Process.Pid}); used < want {
+			return fmt.Errorf("a busy process has used only %v", used)
+		}
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if got := cpuTime(self) - before; got < want {
+		t.Errorf("the parent has used %v, want at least the %v of its child", got, want)
+	}
+}
+
 // TestBench_EverySystemRunsEveryWorkload runs every workload against real servers. With -short it skips
-// etcd, which takes a minute to build on two cores.
+// etcd, which takes a minute to build on two cores, and workerd, which needs npm.
 func TestBench_EverySystemRunsEveryWorkload(t *testing.T) {
-	kinds := []kind{kindMuster, kindLoop, kindEtcd}
+	kinds := []kind{kindMuster, kindLoop, kindEtcd, kindWorkerd}
 	if testing.Short() {
 		kinds = kinds[:2]
+	} else if !canInstallWorkerd() {
+		t.Log("workerd is left out, because installing it needs npm on linux/amd64")
+		kinds = kinds[:3]
 	}
 	var out, failures bytes.Buffer
 	b := bench{kinds: kinds, setups: availableSetups(), only: regexp.MustCompile(""), rounds: 1, time: 100 * time.Millisecond, warmUp: 20 * time.Millisecond, stderr: &failures}
@@ -88,9 +137,9 @@ func TestBench_EverySystemRunsEveryWorkload(t *testing.T) {
 	}
 	want := 0
 	for _, setup := range b.setups {
-		want += len(slices.DeleteFunc(systems(setup, "", []string{"muster"}), func(s system) bool { return !slices.Contains(kinds, s.kind) }))
+		want += len(slices.DeleteFunc(systems(setup, "", "", []string{"muster"}), func(s system) bool { return !slices.Contains(kinds, s.kind) }))
 	}
-	figures := regexp.MustCompile(`(?m)^\| (Muster|etcd|plain loop)[^|]*\| [1-9]`).FindAllString(out.String(), -1)
+	figures := regexp.MustCompile(`(?m)^\| (Muster|etcd|workerd|plain loop)[^|]*\| [1-9]`).FindAllString(out.String(), -1)
 	if len(figures) != want || want < 3 {
 		t.Errorf("%d rows with figures, want %d:\n%s", len(figures), want, &out)
 	}

@@ -27,7 +27,7 @@ const (
 type servers struct {
 	setup
 	stops     []func() // each kills one process and waits for it to exit
-	storePIDs []int    // the NATS or etcd processes
+	storePIDs []int    // the processes that store the data
 }
 
 // newServers returns an empty group with a new temporary directory below s.dir.

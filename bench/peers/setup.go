@@ -15,6 +15,7 @@ type setup struct {
 	members    int           // number of NATS or etcd servers
 	synced     bool          // the servers must sync every write to disk before they acknowledge it
 	nodes      bool          // Muster runs as `muster server`, and etcd uses TLS too
+	counter    bool          // the callers use a JavaScript counter over HTTP, on Muster and on workerd
 	fsyncDelay time.Duration // added to every fsync
 	processes  []int         // the numbers of replicas or client processes to measure
 	workloads  []workload
@@ -39,6 +40,9 @@ func availableSetups() []setup {
 	}, {
 		name: "disk", title: "one synced server", dir: disk, members: 1, synced: true, processes: []int{1, 2, 4},
 		workloads: []workload{ownRecords, oneRecord, reads, oneCaller, fsyncs},
+	}, {
+		name: "counter", title: "JavaScript counter over HTTP", dir: disk, members: 1, synced: true, nodes: true, counter: true, processes: []int{1},
+		workloads: []workload{ownCounters, oneCounter},
 	}}
 	const memory = "/dev/shm"
 	if mounts, err := os.ReadFile("/proc/mounts"); err == nil && strings.Contains(string(mounts), " "+memory+" tmpfs ") {

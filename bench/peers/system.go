@@ -13,7 +13,7 @@ import (
 type system struct {
 	name      string
 	kind      kind
-	server    string // path of the NATS or etcd binary
+	server    string // path of the NATS, etcd or workerd binary
 	muster    string // path of the muster binary; only for kindMuster
 	processes int    // Muster replicas for kindMuster, otherwise client processes
 	ids       bool   // every change carries a request id; only for kindMuster
@@ -27,6 +27,7 @@ const (
 	kindEtcd      kind = "etcd"        // a read, then a transaction
 	kindTunedEtcd kind = "etcd, tuned" // etcd with clients that cache revisions and back off after conflicts
 	kindLoop      kind = "loop"        // NATS KV without Muster: read, compare-and-set, retry after a conflict
+	kindWorkerd   kind = "workerd"     // a Durable Object for each key
 )
 
 // clientProcesses returns the number of processes over which the callers are spread. Each system is
@@ -40,8 +41,8 @@ func (s system) clientProcesses() int {
 }
 
 // systems returns the rows of the table for setup, given the directory of the server binaries and
-// the paths of the muster binaries. The first row is the baseline for ratios.
-func systems(setup setup, binDir string, musters []string) []system {
+// the paths of the workerd and muster binaries. The first row is the baseline for ratios.
+func systems(setup setup, binDir, workerd string, musters []string) []system {
 	nats, etcd := filepath.Join(binDir, natsProgram), filepath.Join(binDir, etcdProgram)
 	// scaled returns a row for s with each of the setup's process counts.
 	scaled := func(s system, noun, pluralSuffix string) (rows []system) {
@@ -65,9 +66,15 @@ func systems(setup setup, binDir string, musters []string) []system {
 		if setup.nodes { // every node is a replica
 			rows[0].name = name
 		}
+		if muster = append(muster, rows...); setup.counter {
+			continue
+		}
 		withIDs := rows[0]
 		withIDs.name, withIDs.ids = withIDs.name+", request ids", true
-		muster = append(append(muster, rows...), withIDs)
+		muster = append(muster, withIDs)
+	}
+	if setup.counter {
+		return append([]system{{name: "workerd", kind: kindWorkerd, server: workerd, processes: 1}}, muster...)
 	}
 	plainEtcd := scaled(system{name: "etcd", kind: kindEtcd, server: etcd}, "client process", "es")
 	tunedEtcd := []system{{name: "etcd, cached revisions and backoff", kind: kindTunedEtcd, server: etcd, processes: 1}}
@@ -82,6 +89,7 @@ type access struct {
 	URLs            []string
 	CA              string // for etcd with TLS: the path of the certificate to trust
 	Operator, Admin string // for `muster server`: the paths of NATS contexts
+	Ingress, Token  string // for the counter: its URL, and the bearer token if it needs one
 }
 
 // start starts the system's server processes and adds them to group. Replicas and callers are spread
@@ -90,6 +98,10 @@ func (s system) start(ctx context.Context, group *servers) (access, error) {
 	switch {
 	case s.kind == kindEtcd || s.kind == kindTunedEtcd:
 		return group.startEtcd(ctx, s.server)
+	case s.kind == kindWorkerd:
+		return group.startWorkerd(ctx, s.server)
+	case group.counter:
+		return group.startMusterCounter(ctx, s.muster)
 	case group.nodes:
 		return group.startNodes(ctx, s.muster)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"time"
 
@@ -27,6 +28,7 @@ type workload struct {
 	do           func(*caller, context.Context) error
 	summarize    func(measurement) float64 // computes the value shown in the table
 	countsFsyncs bool                      // counting slows the servers, so it gets a run of its own
+	detailed     bool                      // the table also shows its latencies and CPU time
 }
 
 var (
@@ -38,8 +40,22 @@ var (
 	oneCaller   = workload{name: "one caller, p50 in µs", callers: 1, do: (*caller).changeOwn, summarize: p50}
 	fsyncs      = workload{name: "fsyncs per change", callers: callers, do: (*caller).changeOwn, summarize: fsyncsPerRequest, countsFsyncs: true}
 
-	allWorkloads = []workload{ownRecords, overload, conflicting, oneRecord, reads, oneCaller, fsyncs}
+	allWorkloads = []workload{ownRecords, overload, conflicting, oneRecord, reads, oneCaller, fsyncs, ownCounters, oneCounter}
 )
+
+// columns returns the table's columns for the given workloads. A detailed workload has several,
+// which summarize the same measurement.
+func columns(workloads ...workload) (all []workload) {
+	for _, w := range workloads {
+		if all = append(all, w); w.detailed {
+			all = append(all,
+				workload{name: w.name + ", p50 in µs", summarize: p50},
+				workload{name: w.name + ", p99 in µs", summarize: p99},
+				workload{name: w.name + ", CPU µs per change", summarize: cpuPerRequest})
+		}
+	}
+	return all
+}
 
 // measurement is the result of running a workload once.
 type measurement struct {
@@ -47,6 +63,7 @@ type measurement struct {
 	duration  time.Duration   // the measuring time, plus the time that events then needed to catch up
 	total     int             // successful requests, including those of the warm-up
 	fsyncs    int             // by all servers, for the total number of requests
+	cpu       time.Duration   // of all servers and their children, for the total number of requests
 }
 
 // rate returns the number of requests per second.
@@ -60,12 +77,25 @@ func p50(m measurement) float64 {
 	return float64(median(m.latencies).Microseconds())
 }
 
+// p99 returns the 99th percentile of the latency in µs, or the whole duration if no request completed.
+func p99(m measurement) float64 {
+	if len(m.latencies) == 0 {
+		return float64(m.duration.Microseconds())
+	}
+	return float64(slices.Sorted(slices.Values(m.latencies))[len(m.latencies)*99/100].Microseconds())
+}
+
+func cpuPerRequest(m measurement) float64 {
+	return float64(m.cpu.Microseconds()) / float64(max(m.total, 1))
+}
+
 func fsyncsPerRequest(m measurement) float64 { return float64(m.fsyncs) / float64(max(m.total, 1)) }
 
 // caller changes agents in its own record and in a record that all callers share. No other caller
 // changes the same agents, so it can predict their states.
 type caller struct {
-	store      // connection to the system under test; provides change and read
+	store                     // connection to the system under test; provides change and read
+	counters   *counterClient // set instead of store for the counter's workloads
 	id         int
 	ownChanges int                  // number of changes to its own record; selects the next agent
 	acked      map[agent]wire.State // last acknowledged state of each agent
