@@ -29,7 +29,7 @@ const (
 	base       = "wire internal/... runtime/... "
 	natsClient = "github.com/nats-io/nats*/... "
 	pure       = `functions/*/machine functions/app/internal/machine functions/*/record.go functions/*/quorum
-		functions/join/rackconfig functions/declare/change.go functions/declare/undo_plan.go internal/fleet/...
+		functions/join/rackconfig functions/declare/change.go functions/declare/undo_plan.go internal/fleet/... internal/deployment
 		internal/server/users/directory.go internal/server/users/rules.go edge/hive/internal/plan
 		edge/sled/state.go edge/sled/validate.go edge/sled/epochs.go edge/sled/lifecycle.go
 		edge/sled/distribution.go edge/sled/trial.go`
@@ -44,8 +44,8 @@ var importRules = []importRule{
 	// Layers, from the bottom.
 	{in: "wire", only: "wire", neverOutside: "*.*/...", why: "any program can talk to Muster without Muster's dependencies"},
 	{in: "wire", tests: true, only: "wire runtime/natstest", why: "wire is the lowest layer"},
-	{in: "internal/... !internal/server/... !internal/fn/... !internal/testing/banktest", only: "wire internal/... !internal/fn/...", why: "every layer imports internal"},
-	{in: "internal/testing/banktest", only: "wire internal/... fn client", why: "it is a custom function"},
+	{in: "internal/... !internal/server/... !internal/fn/... !internal/testing/banktest !internal/testing/guesttest", only: "wire internal/... !internal/fn/...", why: "every layer imports internal"},
+	{in: "internal/testing/banktest internal/testing/guesttest", only: "wire internal/... fn/... client", why: "they are custom functions"},
 	{in: "runtime/...", tests: true, only: base, why: "runtime serves every function, so it depends on none"},
 	{in: "runtime/internal/reader", only: "wire runtime/link runtime/server", why: "client links the reader"},
 	{in: "client", only: "wire internal/custom internal/dial internal/resend runtime/ask runtime/lease runtime/link runtime/watch", why: "users do not link nats-server, metrics or the functions"},
@@ -55,7 +55,8 @@ var importRules = []importRule{
 	{in: "(edge/*)/...", tests: true, only: base + "SELF/... edge/hook edge/internal/... functions/join/quorum", why: "edge programs depend only on the protocol, which includes key shares"},
 	{in: "internal/server/...", only: outsideCmd, why: "the server has no flags and no terminal output"},
 	{in: "... !internal/server/... !cmd/... !acceptance", never: "internal/server/...", why: "the server links nats-server and every function"},
-	{in: "examples/...", tests: true, only: "wire client fn fn/fntest", why: "examples use what users get"},
+	{in: "examples/...", only: "wire client fn", why: "examples use what users get"},
+	{in: "examples/...", tests: true, only: "wire client fn fn/fntest internal/testing/guesttest", why: "so do their tests, which may also cover a version in JavaScript"},
 	{in: "bench/...", tests: true, only: "wire client", why: "benchmarks measure what users get"},
 	{in: "deploy/...", only: "internal/version", why: "pack builds the binary, and shares only its version"},
 	{in: "*.go", only: "internal/source", why: "the root package only embeds sources"},

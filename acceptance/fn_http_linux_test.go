@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,15 +30,6 @@ func TestHTTP(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { t.Parallel(); test(t) })
 	}
-}
-
-var ingressLine = regexp.MustCompile(`(?m)^ingress=(\S+)$`)
-
-// ingressURL waits until the program is ready, and returns the URL of its ingress.
-func (p *program) ingressURL() string {
-	p.t.Helper()
-	p.waitReady()
-	return ingressLine.FindStringSubmatch(p.out.String())[1]
 }
 
 // sendHTTP returns a response's status and body, or 0 and the error. header holds names and values.

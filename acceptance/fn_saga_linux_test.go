@@ -117,7 +117,12 @@ func TestExamples_EachOrderIsChargedOnceOrRefunded(t *testing.T) {
 			c.start(0)
 		}
 	}
-	nc := c.connect(reader, nats.MaxReconnects(-1))
+	api.checkOrders(c, reader, c.login("operator"), orders)
+}
+
+// checkOrders waits until each order has its final state, and checks that the API agrees.
+func (a *shopAPI) checkOrders(c *serverCluster, reader, operator string, orders int) {
+	t, nc := c.t, c.connect(reader, nats.MaxReconnects(-1))
 	for n := 1; n <= orders; n++ {
 		key, state, steps := fmt.Sprint("shop.example/", n), "shipped", "/charge/ship"
 		if n%7 == 0 {
@@ -134,18 +139,18 @@ func TestExamples_EachOrderIsChargedOnceOrRefunded(t *testing.T) {
 			}
 			return true, err
 		})
-		if api.mu.Lock(); api.steps[key] != steps {
-			t.Errorf("order %s is %s, and the API has carried out %q, want %q", key, state, api.steps[key], steps)
+		if a.mu.Lock(); a.steps[key] != steps {
+			t.Errorf("order %s is %s, and the API has carried out %q, want %q", key, state, a.steps[key], steps)
 		}
-		api.mu.Unlock()
+		a.mu.Unlock()
 	}
-	if dead := c.must("dead", "list", "--context", c.login("operator")); strings.Contains(dead, "saga") {
+	if dead := c.must("dead", "list", "--context", operator); strings.Contains(dead, "saga") {
 		t.Errorf("dead letters: %s", dead)
 	}
-	if api.mu.Lock(); api.repeats == 0 {
+	if a.mu.Lock(); a.repeats == 0 {
 		t.Error("no request was repeated, so the test has shown nothing")
 	}
-	api.mu.Unlock()
+	a.mu.Unlock()
 }
 
 // The example's own test covers nights, in fake time. Here its schedule is shortened.

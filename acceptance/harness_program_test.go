@@ -260,3 +260,12 @@ func readLines(t testing.TB, file string) []string {
 	}
 	return strings.FieldsFunc(string(b), func(r rune) bool { return r == '\n' })
 }
+
+var ingressLine = regexp.MustCompile(`(?m)^ingress=(\S+)$`)
+
+// ingressURL waits until the program is ready, and returns the URL of its ingress.
+func (p *program) ingressURL() string {
+	p.t.Helper()
+	p.waitReady()
+	return ingressLine.FindStringSubmatch(p.out.String())[1]
+}

@@ -102,7 +102,7 @@ func TestFunctionsPage_CodeIsReal(t *testing.T) {
 	for _, file := range []string{counter, "../examples/ipam/main.go", "../examples/webhook/main.go", "../fn/example_test.go"} {
 		sources += strings.Join(readLines(t, file), "\n") + "\n"
 	}
-	for _, page := range []string{"../README.md", "../docs/functions.md"} {
+	for _, page := range []string{"../docs/functions.md"} {
 		blocks := goBlock.FindAllStringSubmatch(strings.Join(readLines(t, page), "\n"), -1)
 		for _, m := range blocks {
 			if !strings.Contains(sources, m[1]) {

@@ -4,7 +4,9 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"maps"
+	"net/http"
 	"os"
 	"os/exec"
 	"regexp"
@@ -88,7 +90,7 @@ func normalizeOutput(s string) string {
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	store := t.TempDir()
-	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", store)
+	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", store, "--ingress", "127.0.0.1:0")
 	url, _ := up.waitReady()
 	nc := natstest.Connect(t, url)
 	first, tour := readDocCommands(t, "../README.md"), readDocCommands(t, "../docs/tour.md")
@@ -100,7 +102,10 @@ func TestReadme(t *testing.T) {
 			t.Logf("left out, since only Linux runs agents: %s", s.command)
 			continue
 		}
-		s.command = strings.ReplaceAll(s.command, ".muster/", store+"/")
+		s.command = strings.NewReplacer(".muster/", store+"/", "muster function", "go run ./cmd/muster function", "127.0.0.1:8080", up.ingressURL()).Replace(s.command)
+		if strings.Contains(s.command, " function deploy ") {
+			s.command += " -o table"
+		}
 		if tableCommand.MatchString(s.command) && !strings.Contains(s.command, " -o ") {
 			s.command += " -o table 2>&1"
 		}
@@ -112,6 +117,8 @@ func TestReadme(t *testing.T) {
 					t.Fatalf("%s: %v", s.command, err)
 				}
 				got = string(reply.Data)
+			} else if words := strings.Fields(s.command); words[0] == "curl" { // the tests need only Go
+				got = post(t, words[2], strings.Trim(words[4], "'"))
 			} else {
 				got = runDocCommand(t, s.command, url)
 			}
@@ -130,6 +137,16 @@ func TestReadme(t *testing.T) {
 			t.Fatalf("$ %s\nprints\n%s\nthe page says\n%s", s.command, normalizeOutput(got), normalizeOutput(s.output))
 		}
 	}
+}
+
+func post(t *testing.T, url, body string) string {
+	response, err := http.Post(url, "application/x-www-form-urlencoded", strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	reply, _ := io.ReadAll(response.Body) // the caller compares it
+	return string(reply)
 }
 
 // parseNATSRequest parses `nats req SUBJECT 'BODY'`. The test sends such requests itself, because
@@ -204,7 +221,7 @@ func TestContract_Tables(t *testing.T) {
 // the definitions of the functions.
 func TestContract_BucketsAndEvents(t *testing.T) {
 	buckets, events := map[string]bool{}, map[string]bool{}
-	for _, fn := range builtin.Values() {
+	for _, fn := range builtin.OnNodes() {
 		for _, use := range fn.Buckets {
 			buckets[use.Bucket.Name] = true
 			if use.Bucket.EventType != "" {

@@ -38,8 +38,28 @@ func (c RegistryCalls) Timers(ctx context.Context, function string, query wire.F
 	return read[wire.FunctionTimers](ctx, c.f, "timers", query, function)
 }
 
+// Deploy has the nodes verify a stored module, and then serve it. It does not wait; see [RegistryCalls.Deployment].
+func (c RegistryCalls) Deploy(ctx context.Context, function string, module wire.DeployFunction) (*wire.DeploymentChange, error) {
+	return call[wire.DeploymentChange](ctx, c.f, "deploy", module, function)
+}
+
+// Rollback is like [RegistryCalls.Deploy] for an earlier version.
+func (c RegistryCalls) Rollback(ctx context.Context, function string, to wire.RollBackFunction) (*wire.DeploymentChange, error) {
+	return call[wire.DeploymentChange](ctx, c.f, "rollback", to, function)
+}
+
+// Deployment returns a hosted function's versions, and its state on each node.
+func (c RegistryCalls) Deployment(ctx context.Context, function string) (*wire.Deployment, error) {
+	return read[wire.Deployment](ctx, c.f, "deployment", nil, function)
+}
+
+// Logs returns what a hosted function has printed.
+func (c RegistryCalls) Logs(ctx context.Context, function string, query wire.FunctionLogQuery) (*wire.FunctionLogs, error) {
+	return read[wire.FunctionLogs](ctx, c.f, "logs", query, function)
+}
+
 // Remove forgets a custom function and dead-letters its triggers. The function's records stay. It
-// fails with [wire.FunctionRunning] while the function has a replica.
+// fails with [wire.FunctionRunning] while the function has a replica that no node hosts.
 func (c RegistryCalls) Remove(ctx context.Context, function string) (*wire.Unregistered, error) {
 	return call[wire.Unregistered](ctx, c.f, "remove", nil, function)
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
 	"muster/fn"
+	"muster/wire"
 )
 
 type Order struct {
@@ -95,5 +97,31 @@ func ExampleUpgrade() {
 	f := fn.New[Cart]("cart", "customer")
 	fn.Upgrade(f, 2, func(old CartV1) Cart { return Cart{Items: strings.Fields(old.Items)} })
 	fn.Read(f, "items", "show the items", func(_ *fn.Call, cart Cart, _ struct{}) (Cart, error) { return cart, nil })
+	f.Main()
+}
+
+func ExampleCall_Fetch() {
+	type City struct {
+		Now     string `json:"now,omitzero"`
+		Problem string `json:"problem,omitzero"`
+	}
+	f := fn.New[City]("weather", "city")
+	f.Origins("https://api.example.org")
+	f.Secrets("weather-key")
+	fn.Change(f, "refresh", "ask for the weather", func(c *fn.Call, _ *City, _ struct{}) (struct{}, error) {
+		c.ReplyTo("got", "failed").Fetch(wire.Fetch{
+			URL:     "https://api.example.org/now?city=" + url.QueryEscape(c.Key),
+			Secrets: map[string]wire.HeaderSecret{"Authorization": {Name: "weather-key", Prefix: "Bearer "}},
+		})
+		return struct{}{}, nil
+	})
+	fn.Private(f, "got", func(_ *fn.Call, city *City, response wire.FetchResponse) error {
+		city.Now = response.Body
+		return nil
+	})
+	fn.Private(f, "failed", func(_ *fn.Call, city *City, failure fn.Failure) error {
+		city.Problem = failure.Message
+		return nil
+	})
 	f.Main()
 }

@@ -58,33 +58,6 @@ spec:
 apiVersion: jetstream.nats.io/v1beta2
 kind: Stream
 metadata:
-  name: "kv-muster-deployments"
-spec:
-  name: "KV_muster_deployments"
-  description: "versions and grants of each hosted function; key: function"
-  subjects:
-    - "$KV.muster_deployments.>"
-  retention: "limits"
-  storage: "file"
-  discard: "new"
-  replicas: 3
-  maxMsgsPerSubject: 256
-  maxMsgs: -1
-  maxBytes: -1
-  maxMsgSize: -1
-  maxConsumers: 1000000
-  duplicateWindow: "2m0s"
-  denyDelete: true
-  allowRollup: true
-  allowMsgTtl: true
-  allowDirect: false
-  allowAtomicPublish: true
-  denyPurge: false
-  preventDelete: true
----
-apiVersion: jetstream.nats.io/v1beta2
-kind: Stream
-metadata:
   name: "kv-muster-files"
 spec:
   name: "KV_muster_files"

@@ -54,13 +54,15 @@ func New(deps Deps) runtime.Function {
 	if deps.Bus != nil {
 		bucket := deps.Bus.Bucket(spec.Functions)
 		r.entries, r.now = runtime.Store(bucket, entryCodec), bucket.Now
-		r.deployments = runtime.Store(deps.Bus.Bucket(spec.Deployments), DeploymentCodec)
 		r.dead.JS = deps.Bus.Account().Link().JS
+	}
+	if deps.Nodes != nil {
+		r.deployments = runtime.Store(deps.Bus.Bucket(spec.Deployments), DeploymentCodec)
 	}
 	function := []string{"function"}
 	return runtime.Function{
 		Name: wire.Registry, Version: "1.0.0", Description: "keeps track of your own functions", Added: true, Provisions: true, Replays: true,
-		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}, {Bucket: spec.Deployments, Writes: true, Index: true, Added: true}},
+		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}},
 		Keys:    []runtime.Key{definitionKeys},
 		Glance:  &spec.StatusSection{Title: "functions", More: listCommand, Ops: []string{"list", "status", "history", "timers"}, Optional: true, Look: summarize},
 		Ops: slices.Concat([]runtime.Op{
@@ -106,7 +108,9 @@ func (r *registry) report(ctx context.Context, req *runtime.Request[custom.Repor
 	if err := checkReport(function, report); err != nil {
 		return nil, err
 	}
-	if report.Replica == custom.HostedReplica {
+	if report.Replica == custom.HostedReplica && r.nodes == nil {
+		return struct{}{}, nil // a node will answer a later report
+	} else if report.Replica == custom.HostedReplica {
 		// A replica that a removal has overtaken must not bring its consumers back.
 		if stored, err := r.deployments.View(ctx, function); err != nil || !stored.Doc.IsDeployed() {
 			return struct{}{}, err

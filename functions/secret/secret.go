@@ -32,6 +32,8 @@ import (
 
 // Deps holds the function's dependencies. The zero value describes the function without serving it.
 type Deps struct {
+	Deployments store.Log // nil unless the process hosts functions
+
 	Bus *runtime.Bus
 	Log *slog.Logger
 
@@ -58,7 +60,7 @@ func newFunction(deps Deps) *function {
 		f.records = runtime.Store(f.bucket, codec)
 		f.holders = references.Holders{
 			Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted), Reports: bus.Bucket(spec.Reported),
-			Deployments: bus.Bucket(spec.Deployments),
+			Deployments: deps.Deployments,
 		}
 		f.users = references.NewUsers(f.holders.Apps, f.holders.Declarations)
 	}

@@ -75,7 +75,7 @@ var (
 // Functions is the bucket of the registry. Running custom functions keep rewriting their keys.
 var Functions = BucketSpec{Name: wire.BucketFunctions, Leases: true, Description: "latest reports of each custom function; key: function"}
 
-// Deployments is the registry's bucket of hosted functions.
+// Deployments is the registry's bucket of hosted functions. Only muster server and muster up have it.
 var Deployments = BucketSpec{Name: wire.BucketDeployments, Record: true, Description: "versions and grants of each hosted function; key: function"}
 
 // eventful lists the buckets that the events stream sources.

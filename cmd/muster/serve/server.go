@@ -151,7 +151,7 @@ func (c serverRun) nodeConfig(log *slog.Logger) (config node.Config, err error) 
 		c.ListenFlag.address.Host, c.ListenFlag.address.Port = c.Listen.Split()
 	}
 	config.Listen = c.ListenFlag.of(config.All[config.Self])
-	config.Streams = runtime.Topology(builtin.Values(), len(config.All))
+	config.Streams = runtime.Topology(builtin.OnNodes(), len(config.All))
 	return config, nil
 }
 

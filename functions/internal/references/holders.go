@@ -18,13 +18,13 @@ import (
 	"muster/wire"
 )
 
-// Holders are the buckets whose records can keep a file or secret in use.
+// Holders are the buckets whose records can keep a file or secret in use. Deployments is nil unless the
+// process hosts functions.
 type Holders struct{ Apps, Rollouts, Declarations, Reports, Deployments store.Log }
 
 // HolderUses returns what a function must declare in order to use [Holders].
 func HolderUses() []spec.Use {
-	return []spec.Use{{Bucket: spec.Apps, Index: true}, {Bucket: spec.Rollouts, Index: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true},
-		{Bucket: spec.Deployments, Index: true, Added: true}}
+	return []spec.Use{{Bucket: spec.Apps, Index: true}, {Bucket: spec.Rollouts, Index: true}, {Bucket: spec.Wanted, Index: true}, {Bucket: spec.Reported, Index: true}}
 }
 
 // Scan reads every app, rollout, declaration and deployment. It fails if any of them is unreadable, because that
@@ -46,6 +46,9 @@ func (h Holders) Scan(ctx context.Context) (InUse, error) {
 		log store.Log
 		add func(InUse, wire.Revision) error
 	}{{h.Apps, InUse.addApp}, {h.Rollouts, InUse.addRollout}, {h.Declarations, addDeclaration}, {h.Deployments, InUse.addDeployment}} {
+		if bucket.log == nil {
+			continue
+		}
 		var corrupt error
 		err := index.New(bucket.log, func(r wire.Revision) {
 			if r.Absent() || !wire.ValidName(r.Key) {
@@ -55,9 +58,7 @@ func (h Holders) Scan(ctx context.Context) (InUse, error) {
 				corrupt = store.Corrupt(bucket.log.Bucket(), r, err)
 			}
 		}).Sync(ctx)
-		if bucket.log == h.Deployments && IsDenied(err) { // a NATS user that old is not that of a node, so nothing is hosted
-			continue
-		} else if err != nil { // the callback may still be running
+		if err != nil { // the callback may still be running
 			return nil, err
 		} else if corrupt != nil {
 			return nil, corrupt

@@ -99,6 +99,8 @@ func (p *process) watch() {
 		u.resident -= p.baseline.Load()
 		if v := m.check(current, u); v != nil {
 			p.stop(v)
+		} else if current.limits == handling && u.cpu-m.cpuFrom > slowAfter {
+			lowerPriority(p.cmd.Process.Pid)
 		}
 	}
 }
@@ -133,13 +135,19 @@ func usageOf(pid int) usage {
 	return usage{time.Duration(number(11)+number(12)) * clockTick, number(21) * int64(os.Getpagesize())}
 }
 
-// yield makes a process group give way to the node: on the CPU, and when memory runs out. Neither
-// setting needs a privilege, and the limits hold without them.
-func yield(pid int) {
-	const niceness = 10
-	own, err := syscall.Getpriority(syscall.PRIO_PROCESS, 0) // Linux returns 20 minus the niceness
-	if err == nil {
-		_ = syscall.Setpriority(syscall.PRIO_PGRP, pid, 20-own+niceness)
+// slowAfter is the CPU time of one request from which a process gives way to the node. With a low priority
+// from the start, ordinary handlers would be slow whenever the node is busy.
+const slowAfter = 100 * time.Millisecond
+
+// lowerPriority needs no privilege, and the limits hold without it.
+func lowerPriority(group int) {
+	const niceness = 5
+	if own, err := syscall.Getpriority(syscall.PRIO_PROCESS, 0); err == nil { // Linux returns 20 minus the niceness
+		_ = syscall.Setpriority(syscall.PRIO_PGRP, group, 20-own+niceness)
 	}
-	_ = os.WriteFile("/proc/"+strconv.Itoa(pid)+"/oom_score_adj", []byte("1000"), 0)
+}
+
+// offerToOOMKiller makes the kernel kill a process before the node, if memory runs out.
+func offerToOOMKiller(pid int) {
+	_ = os.WriteFile("/proc/"+strconv.Itoa(pid)+"/oom_score_adj", []byte("1000"), 0) // only Linux has it
 }

@@ -59,7 +59,7 @@ func start(ctx context.Context, c Config) (_ *process, err error) {
 		return nil, err
 	}
 	if c.Sandboxed {
-		yield(cmd.Process.Pid)
+		offerToOOMKiller(cmd.Process.Pid)
 	}
 	go func() {
 		defer close(p.ended)

@@ -137,7 +137,7 @@ func (g *guest) addOp(f *Function, name string, d protocol.Op) {
 	if !isKnown {
 		f.check("op "+name, fmt.Errorf("the kind must be %s, %s or omitted", protocol.KindRead, protocol.KindPrivate))
 	}
-	op := addOp[object, object](f, kind, name, d.Help, func(c *Call, stored Record, body []byte) (Outcome, error) {
+	op := addUnchecked[object, object](f, kind, name, d.Help, func(c *Call, stored Record, body []byte) (Outcome, error) {
 		return g.runOp(c, name, stored, body)
 	})
 	strict, strictRules := g.compile(f, "request of op "+name, d.Request, false)

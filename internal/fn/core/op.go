@@ -55,15 +55,15 @@ type Handler func(ctx context.Context, r Request, respond func(any, error))
 
 // AddOp adds an op to f.
 func AddOp[R, In, Out any](f *Function, kind Kind, name, help string, handler func(*Call, *R, In) (Out, error)) {
-	op := addOp[In, Out](f, kind, name, help, func(c *Call, stored Record, body []byte) (Outcome, error) {
+	op := addUnchecked[In, Out](f, kind, name, help, func(c *Call, stored Record, body []byte) (Outcome, error) {
 		return runHandler(c, stored, body, handler)
 	})
 	op.spec.Validate = requestCheck[In](f, "request of op "+name)
 	op.replyRules = compileRules[Out](f, "reply of op "+name, schema.CompileEncoded)
 }
 
-// addOp adds an op that checks no more than decoding into In does.
-func addOp[In, Out any](f *Function, kind Kind, name, help string, run func(*Call, Record, []byte) (Outcome, error)) *Op {
+// addUnchecked adds an op that checks no more than decoding into In does.
+func addUnchecked[In, Out any](f *Function, kind Kind, name, help string, run func(*Call, Record, []byte) (Outcome, error)) *Op {
 	f.checkNew("op", name)
 	describe := func(op spec.Op, handle Handler) spec.Op {
 		return spec.NewHotOp[In, Out](op, func(ctx context.Context, r *spec.Request[In], respond func(any, error)) {

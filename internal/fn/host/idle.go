@@ -76,20 +76,22 @@ func (t *timers) nextDue(limit time.Time) time.Time {
 
 // nextExpiry returns when to sweep again. The oldest revision may be that of a record which has changed
 // since, so it gives only a lower bound.
-func (h *host) nextExpiry(ctx context.Context, now time.Time) time.Time {
-	if h.def.Expiry == 0 {
+func (r *Replica) nextExpiry(ctx context.Context, now time.Time) time.Time {
+	if r.def.Expiry == 0 {
 		return now.Add(maxIdle)
 	}
-	oldest, err := h.bucket.After(ctx, "*", 0)
-	switch expires := oldest.Time.Add(h.def.Expiry); {
+	oldest, err := r.bucket.After(ctx, "*", 0)
+	switch expires := oldest.Time.Add(r.def.Expiry); {
 	case err != nil:
 		return time.Time{}
 	case oldest.Revision == 0:
 		return now.Add(maxIdle)
 	case expires.After(now):
 		return expires
+	case time.Since(r.opened) < 3*minSweepPause: // the sweep may not have begun
+		return time.Time{}
 	}
-	return now.Add(max(h.def.Expiry/10, maxSweepPause))
+	return now.Add(max(r.def.Expiry/10, maxSweepPause))
 }
 
 // isBusy reports whether the user's code is running, or background work is being retried.

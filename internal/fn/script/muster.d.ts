@@ -1,18 +1,18 @@
 // The types of a Muster function and of its tests. `muster new function` writes this file.
 
 declare module "muster" {
-  /** The default export of a function's main file. R is its record, which starts as {}. */
-  export interface Definition<R extends object = Fields> {
+  /** The default export of a function's main file. R is its record, which starts as {}, and In its ops' requests. */
+  export interface Definition<R extends object = Fields, In extends object = object> {
     /** The second token of its subjects, as in muster.NAME.OP.KEY. */
     name: string;
     /** The word for what a record describes, such as "order", for help texts. */
     key?: string;
     /** Ops that change a record. */
-    ops?: Ops<R, Call>;
+    ops?: Ops<R, Call, In>;
     /** Ops that store nothing, which readers may call too. */
-    reads?: Ops<Readonly<R>, Request>;
+    reads?: Ops<Readonly<R>, Request, In>;
     /** Ops that only the function's own sends, timers, schedules and results can request. */
-    private?: Ops<R, Call>;
+    private?: Ops<R, Call, In>;
     /** The codes that `c.error` takes, each with a status from 400 to 499, or 503 if a retry may succeed. */
     errors?: Record<string, number>;
 
@@ -46,10 +46,10 @@ declare module "muster" {
   /** A JSON Schema for an object, without references. */
   export interface Schema { type?: "object"; [keyword: string]: unknown }
 
-  /** A handler modifies the record in place, and returns the reply. Annotate `request` with its type. */
-  export type Handler<R, C> = { run(c: C, record: R, request: object): Reply | Promise<Reply> }["run"];
+  /** A handler modifies the record in place, and returns the reply. It may declare a narrower type for its request. */
+  export type Handler<R, C, In = object> = { run(c: C, record: R, request: In): Reply | Promise<Reply> }["run"];
   export type Reply = object | void;
-  export type Ops<R, C> = Record<string, Handler<R, C> | { help?: string; request?: Schema; reply?: Schema; run: Handler<R, C> }>;
+  export type Ops<R, C, In> = Record<string, Handler<R, C, In> | { help?: string; request?: Schema; reply?: Schema; run: Handler<R, C, In> }>;
   /** A record that does not exist is {}. */
   export type Reaction = { run(c: Request & Messages, before: object, after: object): void | Promise<void> }["run"];
 

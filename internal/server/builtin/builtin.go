@@ -30,6 +30,7 @@ import (
 	"muster/internal/seal"
 	"muster/runtime"
 	"muster/runtime/spec"
+	"muster/runtime/store"
 	"muster/wire"
 )
 
@@ -49,6 +50,24 @@ type Process struct {
 
 	Hosts deployment.Nodes // nil if the process hosts no custom functions
 }
+
+func (p Process) deployments() store.Log {
+	if p.Hosts == nil {
+		return nil
+	}
+	return p.Bus.Bucket(spec.Deployments)
+}
+
+// withHosting adds the bucket that only a process which hosts functions has. It belongs to the registry.
+func withHosting(fns []runtime.Function) []runtime.Function {
+	if i := slices.IndexFunc(fns, func(fn runtime.Function) bool { return fn.Name == wire.Registry }); i >= 0 {
+		fns[i].Buckets = append(fns[i].Buckets, runtime.Use{Bucket: spec.Deployments, Writes: true, Index: true})
+	}
+	return fns
+}
+
+// OnNodes is like [Values] for the nodes of `muster server`, which host functions.
+func OnNodes() []runtime.Function { return withHosting(Values()) }
 
 // table has one entry per function, in the order in which functions are listed everywhere:
 //
@@ -105,9 +124,9 @@ var table = []entry{
 		}
 	}),
 	newEntry(app.New, func(p Process) app.Deps { return app.Deps{Bus: p.Bus, Log: p.Log} }),
-	newEntry(file.New, func(p Process) file.Deps { return file.Deps{Bus: p.Bus, Log: p.Log} }),
+	newEntry(file.New, func(p Process) file.Deps { return file.Deps{Bus: p.Bus, Log: p.Log, Deployments: p.deployments()} }),
 	newEntry(secret.New, func(p Process) secret.Deps {
-		return secret.Deps{Bus: p.Bus, Log: p.Log, Key: p.Key, Replicas: p.Nodes}
+		return secret.Deps{Bus: p.Bus, Log: p.Log, Key: p.Key, Replicas: p.Nodes, Deployments: p.deployments()}
 	}),
 	newEntry(registry.New, func(p Process) registry.Deps { return registry.Deps{Bus: p.Bus, Nodes: p.Hosts} }),
 }
@@ -140,6 +159,9 @@ func Serving(p Process, names []string) []runtime.Function {
 			own.Log = p.Log.With("function", f.name)
 			fns = append(fns, f.build(own))
 		}
+	}
+	if p.Hosts != nil {
+		return withHosting(fns)
 	}
 	return fns
 }

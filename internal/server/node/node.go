@@ -28,12 +28,14 @@ import (
 	"muster/internal/seal"
 	"muster/internal/server/audit"
 	"muster/internal/server/backup"
+	"muster/internal/server/builtin"
 	"muster/internal/server/enrol"
 	"muster/internal/server/pki"
 	"muster/internal/server/role"
 	"muster/internal/server/router"
 	"muster/internal/server/users"
 	"muster/internal/steer"
+	"muster/runtime"
 )
 
 // Config configures a node.
@@ -187,9 +189,12 @@ func (n *Node) warnOfLoopback() {
 
 var functionsRole = role.Role{Kind: role.Function, Names: []string{role.AllFunctions}}
 
-// functionsLogin returns the login of the node's own functions, which also receive routed requests.
+// functionsLogin returns the login of the node's own functions, which also receive routed requests, and
+// use the bucket of deployments.
 func functionsLogin() login {
 	l := loginOf(functionsRole)
+	l.permissions.Publish = append(l.permissions.Publish, runtime.PermissionsOf(builtin.OnNodes(), functionsRole.Inbox()).Publish...)
+	l.permissions.Publish = slices.Compact(slices.Sorted(slices.Values(l.permissions.Publish)))
 	l.permissions.Subscribe = append(l.permissions.Subscribe, steer.Subject("*", ">"))
 	return l
 }

@@ -95,7 +95,7 @@ func privateOps() []string {
 // reach: the settings of the built-in streams, secrets, and the subjects of events.
 func registryExceptions() []string {
 	all := []string{wire.EventSubject("*", "*"), wire.Subject(wire.Secret, "*", "*")}
-	for _, stream := range runtime.Topology(builtin.Values(), 1) {
+	for _, stream := range runtime.Topology(builtin.OnNodes(), 1) {
 		all = append(all, wire.APIStreamUpdate(stream.Name))
 	}
 	return all

@@ -77,7 +77,7 @@ func TestMusterFlagSetsTheReplacement(t *testing.T) {
 		"https://git.example.org/team/muster.git@v0.3.0": "git.example.org/team/muster.git v0.3.0",
 	} {
 		t.Chdir(t.TempDir())
-		if err := (function{Name: "shop", Muster: flag}).Run(cli.Streams{Out: io.Discard}); err != nil {
+		if err := (function{Name: "shop", Lang: "go", Muster: flag}).Run(cli.Streams{Out: io.Discard}); err != nil {
 			t.Fatal(err)
 		}
 		goMod, _ := os.ReadFile("shop/go.mod")
@@ -90,8 +90,8 @@ func TestMusterFlagSetsTheReplacement(t *testing.T) {
 func TestBadInputWritesNothing(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, c := range []function{
-		{Name: "../shop"}, {Name: "Shop"}, {Name: "status"},
-		{Name: "shop", Muster: "."}, {Name: "shop", Muster: "git.example.org/muster.git"}, {Name: "shop", Muster: "a.org/m@v1\nreplace b => c"},
+		{Name: "../shop", Lang: "go"}, {Name: "Shop"}, {Name: "status"},
+		{Name: "shop", Lang: "go", Muster: "."}, {Name: "shop", Muster: "git.example.org/muster.git"}, {Name: "shop", Muster: "a.org/m@v1\nreplace b => c"},
 	} {
 		err := c.Run(cli.Streams{Out: io.Discard})
 		if written, _ := os.ReadDir("."); err == nil || len(written) > 0 {
