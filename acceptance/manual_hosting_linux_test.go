@@ -92,7 +92,11 @@ func TestHostingPages(t *testing.T) {
 }
 
 func codeBlocks(t *testing.T, page string) (blocks []string) {
-	for _, m := range javaScriptBlock.FindAllStringSubmatch(strings.Join(readLines(t, page), "\n"), -1) {
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range javaScriptBlock.FindAllStringSubmatch(string(text), -1) {
 		blocks = append(blocks, m[1])
 	}
 	return blocks

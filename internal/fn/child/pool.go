@@ -38,7 +38,9 @@ const (
 // Pool starts a guest's processes on demand. Each handles one request at a time.
 type Pool struct {
 	config   Config
+	warm     chan *process // the idle process that is used first, so that it stays in the CPU's caches
 	idle     chan *process
+	starting chan struct{}   // has an element while a process starts
 	slots    chan struct{}   // has an element for each process
 	waitedAt atomic.Int64    // when a request last waited for growAfter, in Unix nanoseconds
 	open     context.Context //nolint:containedctx // its end kills the processes
@@ -47,66 +49,105 @@ type Pool struct {
 
 // New returns a pool without processes.
 func New(c Config) *Pool {
-	p := &Pool{config: c, idle: make(chan *process, maxProcesses), slots: make(chan struct{}, maxProcesses)}
+	p := &Pool{
+		config: c, warm: make(chan *process, 1), starting: make(chan struct{}, 1),
+		idle: make(chan *process, maxProcesses), slots: make(chan struct{}, maxProcesses),
+	}
 	p.open, p.close = context.WithCancel(context.Background())
 	return p
 }
 
 // Ask implements [protocol.Guest].
 func (p *Pool) Ask(request protocol.Request) (protocol.Reply, error) {
-	if p.open.Err() != nil {
-		return protocol.Reply{}, wire.Errorf(wire.Busy, "this version of the function has stopped; try again")
-	}
 	proc, err := p.acquire()
 	if err != nil {
 		return protocol.Reply{}, err
 	}
-	reply, failure := proc.ask(request)
-	if failure != nil {
-		p.discard(proc)
-		p.fault(failure.Message)
-		return reply, failure
+	reply, failure := proc.description, (*wire.Error)(nil)
+	if request.Type != protocol.TypeDescribe {
+		reply, failure = proc.ask(request)
 	}
-	if len(p.slots) > 1 && time.Since(time.Unix(0, p.waitedAt.Load())) > shrinkAfter {
+	switch {
+	case failure != nil:
+		return reply, p.fail(proc, failure)
+	case len(p.slots) > 1 && time.Since(time.Unix(0, p.waitedAt.Load())) > shrinkAfter:
 		p.discard(proc)
-	} else {
-		p.idle <- proc
+	default:
+		select {
+		case p.warm <- proc:
+		default:
+			p.idle <- proc
+		}
 	}
 	return reply, nil
 }
 
 // acquire returns an idle process, or a new one.
 func (p *Pool) acquire() (*process, error) {
-	wait, hasWaited := time.NewTimer(growAfter), false
-	defer wait.Stop()
-	for {
-		var slots chan struct{} // nil while the request may not start a process
-		if hasWaited || len(p.slots) == 0 {
-			slots = p.slots
+	select {
+	case proc := <-p.warm:
+		if p.isUsable(proc) {
+			return proc, nil
+		}
+	default:
+	}
+	tick := time.NewTicker(growAfter)
+	defer tick.Stop()
+	for waited := time.Duration(0); waited < maxWait; {
+		var proc *process
+		var turn chan struct{} // nil while the request may not start a process
+		if n := len(p.slots); n == 0 || waited > 0 && n < maxProcesses {
+			turn = p.starting
 		}
 		select {
-		case proc := <-p.idle:
-			if !proc.hasEnded() {
-				return proc, nil
-			} else if p.discard(proc); proc.violation() != nil {
-				p.fault("between two requests, the function " + proc.violation().text)
+		case <-p.open.Done():
+			return nil, wire.Errorf(wire.Busy, "this version of the function has stopped; try again")
+		case proc = <-p.warm:
+		case proc = <-p.idle:
+		case turn <- struct{}{}:
+			if len(p.slots) < maxProcesses && len(p.warm)+len(p.idle) == 0 {
+				return p.grow()
 			}
-		case slots <- struct{}{}:
-			proc, err := start(p.open, p.config)
-			if err != nil {
-				<-p.slots
-				return nil, wire.Errorf(wire.Busy, "cannot start a process for the function: %v", err)
-			}
-			return proc, nil
-		case <-wait.C:
-			if hasWaited {
-				return nil, wire.Errorf(wire.Busy, "all %d processes of the function are busy; try again", maxProcesses)
-			}
-			hasWaited = true
+			<-p.starting
+		case <-tick.C:
+			waited += growAfter
 			p.waitedAt.Store(time.Now().UnixNano())
-			wait.Reset(maxWait)
+		}
+		if proc != nil && p.isUsable(proc) {
+			return proc, nil
 		}
 	}
+	return nil, wire.Errorf(wire.Busy, "all processes of the function are busy; try again")
+}
+
+// grow starts a process, and then ends the caller's turn to do so.
+func (p *Pool) grow() (*process, error) {
+	defer func() { <-p.starting }()
+	p.slots <- struct{}{}
+	proc, err := start(p.open, p.config)
+	if err != nil {
+		<-p.slots
+		return nil, wire.Errorf(wire.Busy, "cannot start a process for the function: %v", err)
+	} else if failure := proc.describe(); failure != nil {
+		return nil, p.fail(proc, failure)
+	}
+	return proc, nil
+}
+
+// isUsable discards a process that has ended while it was idle.
+func (p *Pool) isUsable(proc *process) bool {
+	if !proc.hasEnded() {
+		return true
+	} else if p.discard(proc); proc.violation() != nil {
+		p.fault("between two requests, the function " + proc.violation().text)
+	}
+	return false
+}
+
+func (p *Pool) fail(proc *process, failure *wire.Error) error {
+	p.discard(proc)
+	p.fault(failure.Message)
+	return failure
 }
 
 func (p *Pool) fault(text string) {
@@ -124,6 +165,8 @@ func (p *Pool) discard(proc *process) {
 func (p *Pool) StopIdle() {
 	for {
 		select {
+		case proc := <-p.warm:
+			p.discard(proc)
 		case proc := <-p.idle:
 			p.discard(proc)
 		default:

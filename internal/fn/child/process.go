@@ -27,6 +27,8 @@ type process struct {
 	lines   *bufio.Scanner
 	seq     uint64
 
+	description protocol.Reply
+
 	isSandboxed bool
 	ended       chan struct{} // is closed once the process has been reaped
 	phase       atomic.Pointer[phase]
@@ -98,25 +100,23 @@ func (p *process) signalGroup(s syscall.Signal) {
 	}
 }
 
-// ask returns the reply to a request. After an error, the process is unusable.
-func (p *process) ask(request protocol.Request) (reply protocol.Reply, failure *wire.Error) {
-	if p.seq == 0 && p.isSandboxed {
+// describe waits until a new process has started. After an error, the process is unusable.
+func (p *process) describe() (failure *wire.Error) {
+	if p.isSandboxed {
 		p.begin(compiling)
 		if !p.lines.Scan() || len(p.lines.Bytes()) > 0 {
+			var reply protocol.Reply
 			_ = json.Unmarshal(p.lines.Bytes(), &reply) // it may be the reason
-			return reply, p.failure("the compiler", reply.Fatal, "")
+			return p.failure("the compiler", reply.Fatal, "")
 		}
 		p.baseline.Store(usageOf(p.cmd.Process.Pid).resident)
 	}
-	if p.seq == 0 && request.Type != protocol.TypeDescribe { // it has the limits for a start
-		if reply, failure = p.exchange(protocol.Request{Type: protocol.TypeDescribe}); failure != nil {
-			return reply, failure
-		}
-	}
-	return p.exchange(request)
+	p.description, failure = p.ask(protocol.Request{Type: protocol.TypeDescribe})
+	return failure
 }
 
-func (p *process) exchange(request protocol.Request) (reply protocol.Reply, _ *wire.Error) {
+// ask returns the reply to a request. After an error, the process is unusable.
+func (p *process) ask(request protocol.Request) (reply protocol.Reply, _ *wire.Error) {
 	p.seq++
 	request.Seq = p.seq
 	line, err := json.Marshal(&request)

@@ -8,13 +8,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"muster/internal/fn/child"
 	"muster/internal/fn/protocol"
 	"muster/internal/testing/guesttest"
 )
 
-func start(t *testing.T, module []byte) *child.Pool {
+func start(t testing.TB, module []byte) *child.Pool {
 	path := filepath.Join(t.TempDir(), "module")
 	if err := os.WriteFile(path, module, 0o600); err != nil {
 		t.Fatal(err)
@@ -76,6 +77,17 @@ func TestModulesThatDoNotStart(t *testing.T) {
 	} {
 		if _, err := start(t, c.module).Ask(protocol.Request{Type: protocol.TypeDescribe}); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("got %v, want %s", err, c.want)
+		}
+	}
+}
+
+// BenchmarkScript measures one round trip to a counter in its child process.
+func BenchmarkScript(b *testing.B) {
+	pool := start(b, guesttest.Bundle(b, `export default { name: "f", ops: { add(c, r, { by }) { r.value += by; return r } } }`))
+	request := protocol.Request{Type: protocol.TypeOp, Op: "add", Key: "k", ID: "id", Time: time.Now(), Record: []byte(`{"value":1}`), Body: []byte(`{"by":1}`)}
+	for b.Loop() {
+		if reply, err := pool.Ask(request); err != nil || string(reply.Reply) != `{"value":2}` {
+			b.Fatal(reply, err)
 		}
 	}
 }

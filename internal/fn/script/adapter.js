@@ -57,8 +57,9 @@
     if (e instanceof Refusal) return { code: e.code, message: e.message, field: e.field, at: native.place(e.stack) };
     log(e);
     if (!(e instanceof Error)) return { message: "it threw a value that is no Error; see its log" };
-    const isOurs = e.name === "EncodingError";
-    return { code: isOurs && "code" in e ? e.code : undefined, message: isOurs ? e.message : `it threw ${e.name}; see its log`, at: native.place(e.stack) };
+    const at = native.place(e.stack);
+    if (e.name === "EncodingError" && "code" in e) return { code: e.code, message: e.message, at };
+    return { message: `it threw ${e.name}${at && ` at ${at}`}; see its log` };
   }
 
   const tables = /** @type {const} */ ({ ops: undefined, reads: "read", private: "private" });
@@ -90,65 +91,82 @@
     return { handlers, on, upgrades, description: { ...rest, ops: described, on: Object.keys(on), version, expire_ms: expire } };
   }
 
-  /** @param {Request} r @param {boolean} exists @param {string[]} actions @returns {Call} */
-  function newCall(r, exists, actions) {
-    let bytes = 0;
-    /** An action is encoded at once, so later changes to its body do not affect it.
-     * @param {{do: string, [field: string]: unknown}} action */
-    function add(action) {
-      const text = native.encode(`the ${action.do}`, { ...action, at: native.place() });
-      if ((bytes += text.length) > 300000) throw new Refusal("TooLarge", "the handler's actions are too large; spread them over several requests");
-      actions.push(text);
-    }
-    /** @param {unknown} value @param {string} what */
-    function text(value, what) {
-      if (typeof value !== "string") throw new TypeError(`${what} must be a string`);
-      return value;
-    }
-    /** @param {unknown} result @param {unknown} failure */
-    const replyTo = (result, failure) => ({ result: text(result ?? "", "the name of the result's op"), failure: text(failure ?? "", "the name of the failure's op") });
-    return {
-      key: r.key, id: r.id, caller: r.caller ?? "", exists,
-      get time() { return new Date(r.time); },
-      error: (code, message) => new Refusal(code, message ?? code),
-      invalid: (field, message) => new Refusal("InvalidRequest", `field ${field} ${message}`, String(field)),
-      send: (op, body, key, result, failure) =>
-        add({ do: "send", op: text(op, "the op"), body, keys: [key].flat().map((k) => text(k, "the key of a send")), ...replyTo(result, failure) }),
-      fetch: (request, result, failure) => add({ do: "fetch", body: typeof request === "string" ? { url: request } : request, ...replyTo(result, failure) }),
-      setTimer(name, ms, op, body) {
-        if (typeof ms !== "number") throw new TypeError("the delay of a timer must be a number of milliseconds");
-        add({ do: "timer", name: text(name, "the timer's name"), delay_ms: ms, op: text(op, "the op"), body });
-      },
-      cancelTimer: (name) => add({ do: "cancel", name: text(name, "the timer's name") }),
-      delete: () => add({ do: "delete" }),
-    };
+  /** @param {unknown} value @param {string} what */
+  function text(value, what) {
+    if (typeof value !== "string") throw new TypeError(`${what} must be a string`);
+    return value;
+  }
+
+  /** @param {unknown} result @param {unknown} failure */
+  const replyTo = (result, failure) => ({ result: text(result ?? "", "the name of the result's op"), failure: text(failure ?? "", "the name of the failure's op") });
+
+  // The state of the running request. Closures for each request would take a third of a small handler's time.
+  let actions = "";
+  /** @type {Request} */
+  let request;
+
+  /** An action is encoded at once, so later changes to its body do not affect it.
+   * @param {{do: string, [field: string]: unknown}} action */
+  function add(action) {
+    const encoded = native.encode(`the ${action.do}`, { ...action, at: native.place() });
+    if (actions.length + encoded.length > 300000) throw new Refusal("TooLarge", "the handler's actions are too large; spread them over several requests");
+    actions += (actions && ",") + encoded;
+  }
+
+  /** @type {Call} */
+  const call = Object.freeze({
+    get key() { return request.key; },
+    get id() { return request.id; },
+    get caller() { return request.caller ?? ""; },
+    get exists() { return (request.record ?? request.after) !== undefined; },
+    get time() { return new Date(request.time); },
+    error: (code, message) => new Refusal(code, message ?? code),
+    invalid: (field, message) => new Refusal("InvalidRequest", `field ${field} ${message}`, String(field)),
+    send: (op, body, key, result, failure) =>
+      add({ do: "send", op: text(op, "the op"), body, keys: [key].flat().map((k) => text(k, "the key of a send")), ...replyTo(result, failure) }),
+    fetch: (url, result, failure) => add({ do: "fetch", body: typeof url === "string" ? { url } : url, ...replyTo(result, failure) }),
+    setTimer(name, ms, op, body) {
+      if (typeof ms !== "number") throw new TypeError("the delay of a timer must be a number of milliseconds");
+      add({ do: "timer", name: text(name, "the timer's name"), delay_ms: ms, op: text(op, "the op"), body });
+    },
+    cancelTimer: (name) => add({ do: "cancel", name: text(name, "the timer's name") }),
+    delete: () => add({ do: "delete" }),
+  });
+
+  /** @param {unknown} e */
+  const fail = (e) => `"error":${native.encode("the error", failure(e))}`;
+
+  /** @param {unknown} record is undefined if it cannot have changed @param {unknown} reply */
+  function finish(record, reply) {
+    return (record === undefined ? "" : `"record":${native.encode("the record", record)},`) +
+      (reply === undefined ? "" : `"reply":${native.encode("the reply", reply)},`) + `"actions":[${actions}]`;
   }
 
   /** @param {Definition} definition @returns {(r: Request) => string | Promise<string>} the fields of each reply */
   return function serve(definition) {
     const { handlers, on, upgrades, description } = load(definition);
-    /** @param {unknown} e */
-    const fail = (e) => `"error":${native.encode("the error", failure(e))}`;
+    /** @param {object | undefined} record @param {unknown} result @param {string} [kind] */
+    function settle(record, result, kind) {
+      // Nobody reads what an arrow function happens to return from a private op or a reaction.
+      const isIgnored = kind === "event" || (kind === "private" && (typeof result !== "object" || Array.isArray(result)));
+      return finish(kind === "read" ? undefined : record, isIgnored ? undefined : result);
+    }
+    /** @param {object | undefined} record @param {Promise<unknown>} promise @param {string} [kind] */
+    const settleLater = (record, promise, kind) => promise.then((result) => settle(record, result, kind)).catch(fail);
     return function (r) {
-      /** @type {string[]} */
-      const actions = [];
-      /** @type {object} */
-      let record = r.record ?? {};
-      const op = handlers.get(r.op);
-      /** @param {unknown} reply */
-      function finish(reply) {
-        const changed = op?.kind === "read" || r.type === "event" ? "" : `"record":${native.encode("the record", record)},`;
-        const isReplied = op !== undefined && reply !== undefined && (op.kind !== "private" || (typeof reply === "object" && !Array.isArray(reply)));
-        return `${changed}${isReplied ? `"reply":${native.encode("the reply", reply)},` : ""}"actions":[${actions}]`;
-      }
+      request = r;
+      actions = "";
       try {
         if (r.type === "describe") return `"function":${native.encode("the function", description)}`;
+        const op = handlers.get(r.op), kind = op ? op.kind : "event";
+        /** @type {object | undefined} */
+        let record = r.type === "event" ? undefined : (r.record ?? {});
         /** @type {unknown} */
         let result;
-        if (op) result = op.run(newCall(r, r.record !== undefined, actions), /** @type {Fields} */ (record), r.body);
-        else if (r.type === "event") result = on[r.kind](newCall(r, r.after !== undefined, actions), r.before ?? {}, r.after ?? {});
+        if (op) result = op.run(call, /** @type {Fields} */ (record), r.body);
+        else if (r.type === "event") result = on[r.kind](call, r.before ?? {}, r.after ?? {});
         else for (let v = r.version + 1; v <= description.version; v++) record = upgrades[v](/** @type {never} */ (record));
-        return result instanceof Promise ? result.then(finish).catch(fail) : finish(result);
+        return result instanceof Promise ? settleLater(record, result, kind) : settle(record, result, kind);
       } catch (e) {
         return fail(e);
       }

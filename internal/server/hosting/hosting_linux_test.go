@@ -206,7 +206,7 @@ func TestAVersionMustReadTheRecords(t *testing.T) {
 	const asText = `record: { properties: { n: { type: "string" } } }, ops: { add(c, r) { r.n += "!"; return r } }`
 	for fields, want := range map[string]string{
 		asText: `that of the key "k" does not fit the record's schema: field n must be of the type string`,
-		asText + `, upgrades: { 2: (old) => old.a.b }`: "cannot be upgraded: it threw TypeError; see its log, at index.ts:1",
+		asText + `, upgrades: { 2: (old) => old.a.b }`: "cannot be upgraded: it threw TypeError at index.ts:1; see its log",
 	} {
 		if refusal := w.deploy("f", fields); !strings.Contains(refusal, want) {
 			t.Errorf("%s is refused with %q", fields, refusal)
