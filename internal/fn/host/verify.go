@@ -19,7 +19,10 @@ func Verify(ctx context.Context, def, live *core.Function, o Options, create boo
 	}
 	defer closeBus(bus) //nolint:errcheck // it has no write in flight
 	if create {
-		if isKnown, err := createSmall(ctx, bus, def.Name); err != nil {
+		// JetStream may not answer one of several nodes that create the same stream.
+		creating, cancel := context.WithTimeout(ctx, readTimeout)
+		defer cancel()
+		if isKnown, err := createSmall(creating, bus, def.Name); err != nil {
 			return err
 		} else if !isKnown {
 			return wire.Errorf(wire.Unavailable, "the registry has not created the function's streams")

@@ -45,6 +45,7 @@ type function struct {
 	stored    stored
 	instances []*instance // only run changes the list
 	progress  progress
+	outdate   context.CancelFunc // ends the verification of a candidate; nil before the first
 
 	// Only run uses these fields.
 	failures     int // of the live version, in a row
@@ -76,6 +77,9 @@ func (f *function) store(r wire.Revision) {
 		f.stored.corrupt = store.Corrupt(wire.BucketDeployments, r, err).Message
 	} else {
 		f.stored = stored{record: record, revision: r.Revision}
+	}
+	if f.outdate != nil {
+		f.outdate()
 	}
 }
 
@@ -190,6 +194,11 @@ func (f *function) serve(live *instance) (p progress, pause time.Duration) {
 func (f *function) settle(ctx context.Context, r *deployment.Record, candidate, live *instance, p *progress) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
+	f.mu.Lock()
+	if f.outdate = cancel; f.stored.record != r { // another node's verdict must not wait for this one
+		cancel()
+	}
+	f.mu.Unlock()
 	var needs wire.FunctionGrants
 	err := candidate.err
 	if err == nil {
@@ -201,7 +210,9 @@ func (f *function) settle(ctx context.Context, r *deployment.Record, candidate, 
 			err = host.Verify(ctx, candidate.def, liveDef, candidate.options, r.Live == 0)
 		}
 	}
-	if err != nil && isTransient(err) {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return ctx.Err()
+	} else if isTransient(err) {
 		if f.failingSince = cmp.Or(f.failingSince, time.Now()); time.Since(f.failingSince) < verifyWithin {
 			if p.step = "waiting, because " + messageOf(err); candidate.err != nil && time.Since(candidate.loadedAt) >= time.Second {
 				candidate.retire()
