@@ -88,7 +88,7 @@ tasks:
       - go test -run '^$' -bench . -benchmem {{.CLI_ARGS | default "./..."}}
 
   bench:peers:
-    desc: "Compare Muster with etcd and a plain loop over NATS KV; flags after --, as in: task bench:peers -- --rounds 5"
+    desc: "Compare Muster with etcd, a plain loop over NATS KV, and workerd; flags after --, as in: task bench:peers -- --rounds 5"
     cmds:
       - go -C bench/peers run . {{.CLI_ARGS}}
 
