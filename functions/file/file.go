@@ -34,10 +34,10 @@ import (
 
 // Deps holds the function's dependencies. The zero value describes the function without serving it.
 type Deps struct {
-	Deployments store.Log // nil unless the process hosts functions
-
 	Bus *runtime.Bus
 	Log *slog.Logger
+
+	Deployments store.Log // nil unless the process hosts functions
 }
 
 type function struct {

@@ -36,7 +36,7 @@ func inFixture(t *testing.T, test func(fixture)) {
 			t.Fatal(err)
 		}
 		defer bus.Close(t.Context())
-		f := newFunction(Deps{bus, log})
+		f := newFunction(Deps{Bus: bus, Log: log})
 		time.Sleep(2 * time.Second) // the bus creates the buckets
 		test(fixture{f, t, bus})
 	})

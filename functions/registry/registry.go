@@ -136,7 +136,9 @@ func (r *registry) remove(ctx context.Context, req *runtime.Request[struct{}]) (
 		return wire.Unregistered{Function: function, Changed: wasHosted}, err
 	}
 	result, err := r.entries.UpdateAlone(ctx, function, req.Origin, func(e *entry, at store.Position) (store.Decision, error) {
-		if len(e.live(r.now())) > 0 {
+		if isRunning := len(e.live(r.now())) > 0; isRunning && wasHosted { // the other replicas carry on
+			return store.Decision{}, nil
+		} else if isRunning {
 			return store.Decision{}, wire.Errorf(wire.FunctionRunning, "function %s has reported within the last %v; stop all its replicas first", function, custom.ReportLifetime)
 		}
 		if err := r.removeDefinition(ctx, function); err != nil {

@@ -32,14 +32,14 @@ import (
 
 // Deps holds the function's dependencies. The zero value describes the function without serving it.
 type Deps struct {
-	Deployments store.Log // nil unless the process hosts functions
-
 	Bus *runtime.Bus
 	Log *slog.Logger
 
 	Key *seal.Key // nil to store values in clear
 	// Replicas is how many replicas must have the key before existing values are sealed, if that is known.
 	Replicas int
+
+	Deployments store.Log // nil unless the process hosts functions
 }
 
 type function struct {

@@ -5,6 +5,9 @@ import (
 	stdjson "encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"regexp/syntax"
+	"slices"
 
 	"github.com/invopop/jsonschema"
 )
@@ -34,11 +37,51 @@ func (w Written) Parse(isOpen bool) (*jsonschema.Schema, error) {
 		if !hasName(s.Type) {
 			err = fmt.Errorf("the schema has the unknown type %.40q", s.Type)
 		}
-		if isOpen && isFalse(s.AdditionalProperties) {
-			s.AdditionalProperties = nil
+	})
+	if isOpen {
+		open(s)
+	}
+	return s, err
+}
+
+// open allows unknown fields, except below "not", where that would allow less.
+func open(root *jsonschema.Schema) {
+	negated := map[*jsonschema.Schema]bool{}
+	walk(root, func(s *jsonschema.Schema) {
+		if !negated[s] {
+			walk(s.Not, func(inner *jsonschema.Schema) { negated[inner] = true })
+			if isFalse(s.AdditionalProperties) {
+				s.AdditionalProperties = nil
+			}
 		}
 	})
-	return s, err
+}
+
+// PatternSize estimates the instructions of all patterns in s without compiling them. Their memory, and their
+// time for each byte of a value, grow with it, and a short pattern can have millions.
+func PatternSize(s *jsonschema.Schema) (total int) {
+	var size func(*syntax.Regexp) int
+	size = func(re *syntax.Regexp) int {
+		n := 1
+		if re.Op == syntax.OpLiteral {
+			n = len(re.Rune)
+		}
+		for _, sub := range re.Sub {
+			n += size(sub)
+		}
+		if re.Op == syntax.OpRepeat { // the parser limits the product of nested repeats to 1,000
+			n *= max(re.Min, re.Max, 1)
+		}
+		return n
+	}
+	walk(s, func(s *jsonschema.Schema) {
+		for _, pattern := range append(slices.Collect(maps.Keys(s.PatternProperties)), s.Pattern) {
+			if re, err := syntax.Parse(pattern, syntax.Perl); err == nil && pattern != "" { // Enforce reports the error
+				total += size(re)
+			}
+		}
+	})
+	return total
 }
 
 func hasName(typeName string) bool {
@@ -69,7 +112,7 @@ func walk(s *jsonschema.Schema, f func(*jsonschema.Schema)) {
 	for _, element := range s.PatternProperties {
 		walk(element, f)
 	}
-	for _, list := range [][]*jsonschema.Schema{{s.Items, s.AdditionalProperties}, s.AllOf, s.AnyOf, s.OneOf} {
+	for _, list := range [][]*jsonschema.Schema{{s.Items, s.AdditionalProperties, s.Not}, s.AllOf, s.AnyOf, s.OneOf} {
 		for _, part := range list {
 			walk(part, f)
 		}

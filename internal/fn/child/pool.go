@@ -23,7 +23,7 @@ type Config struct {
 	// compiled its module, and the limits on CPU time, memory and output apply.
 	Sandboxed bool
 	Log       func() io.Writer  // returns the destination of one process's standard error
-	Fault     func(text string) // is called when a process has been lost; may be nil
+	Fault     func(text string) // is called when a process has been lost, or could not start; may be nil
 }
 
 const (
@@ -127,7 +127,9 @@ func (p *Pool) grow() (*process, error) {
 	proc, err := start(p.open, p.config)
 	if err != nil {
 		<-p.slots
-		return nil, wire.Errorf(wire.Busy, "cannot start a process for the function: %v", err)
+		failure := wire.Errorf(wire.Busy, "cannot start a process for the function: %v", err)
+		p.fault(failure.Message)
+		return nil, failure
 	} else if failure := proc.describe(); failure != nil {
 		return nil, p.fail(proc, failure)
 	}

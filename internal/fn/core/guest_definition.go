@@ -7,6 +7,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -25,11 +26,20 @@ import (
 // object is the Go type of a guest's records, requests and replies.
 type object = map[string]jsontext.Value
 
+// These limits bound what a guest's schemas cost the replica's own process, which has no sandbox.
+const (
+	maxDescription      = custom.MaxDefinition / 2
+	maxDescriptionDepth = 48
+	// The patterns of one schema, and of all; see [schema.PatternSize].
+	maxPatterns, maxAllPatterns = 3000, 30_000
+)
+
 // guest holds what only the definition of a guest has.
 type guest struct {
 	ask         protocol.Guest
 	description protocol.Description
 	recordTypes *schema.Rules // nil if the record has no schema
+	patterns    int           // their size so far
 }
 
 // FromGuest asks a guest for its description, and returns its definition or the mistakes in it.
@@ -43,8 +53,8 @@ func FromGuest(ask protocol.Guest) (*Function, error) {
 		return nil, errors.New(describeFailure(*reply.Error))
 	case d.Kind() != '{':
 		return nil, errors.New("the reply to describe has no object in the field function")
-	case len(d) > custom.MaxDefinition/2 || custom.DeeperThan(d, custom.MaxDepth):
-		return nil, fmt.Errorf("the function's description may have %d bytes, nested %d deep; use smaller schemas", custom.MaxDefinition/2, custom.MaxDepth)
+	case len(d) > maxDescription || custom.DeeperThan(d, maxDescriptionDepth):
+		return nil, fmt.Errorf("the function's description may have %d bytes, nested %d deep; use smaller schemas", maxDescription, maxDescriptionDepth)
 	}
 	if err := json.Unmarshal(reply.Function, &g.description, json.RejectUnknownMembers(true)); err != nil {
 		return nil, describeMalformed(err)
@@ -72,8 +82,8 @@ func (g *guest) define() *Function {
 	f := New[struct{}](d.Name, cmp.Or(d.Key, "key"))
 	f.guest, f.Record, f.decode = g, reflect.TypeFor[object](), g.decode
 	if d.Record != nil {
-		f.RecordSchema, _ = g.compile(f, "record", d.Record, true)
-		f.recordRules, g.recordTypes = g.outputRules(f, "record", d.Record), schema.TypesOf(f.RecordSchema)
+		f.RecordSchema, f.recordRules = g.output(f, "record", d.Record)
+		g.recordTypes = schema.TypesOf(f.RecordSchema)
 	}
 	for _, code := range slices.Sorted(maps.Keys(d.Errors)) {
 		f.check("errors", checkCode(code, d.Errors[code], 0))
@@ -111,25 +121,32 @@ func fromMillis(ms float64) time.Duration {
 // compile returns a schema with its rules, which are nil if there is no schema or it is a mistake.
 func (g *guest) compile(f *Function, what string, text jsontext.Value, isOpen bool) (s *jsonschema.Schema, rules *schema.Rules) {
 	s, err := schema.Written(text).Parse(isOpen)
+	size := schema.PatternSize(s)
+	if !isOpen { // each schema is compiled that way once, and first
+		g.patterns += size
+	}
 	switch {
 	case err != nil || text == nil:
+	case size > maxPatterns || size > 0 && g.patterns > maxAllPatterns:
+		err = errors.New("the patterns are too large; use maxLength instead of large counts, or check the value in the handler")
 	case g.description.EnforcesSchemas:
 		rules = schema.FromPublished(s)
 	default:
 		rules, err = schema.Enforce(s)
 	}
-	if !isOpen { // each schema is compiled that way once
+	if !isOpen {
 		f.check(what, err)
 	}
 	return s, rules
 }
 
-// outputRules returns the rules for a record or a reply.
-func (g *guest) outputRules(f *Function, what string, text jsontext.Value) *schema.Rules {
+// output returns the schema to publish for a record or a reply, and the rules to enforce.
+func (g *guest) output(f *Function, what string, text jsontext.Value) (*jsonschema.Schema, *schema.Rules) {
+	published, _ := schema.Written(text).Parse(true) // compile reports the error
 	if _, rules := g.compile(f, what, text, false); !g.description.EnforcesSchemas {
-		return rules
+		return published, rules
 	}
-	return nil
+	return published, nil
 }
 
 func (g *guest) addOp(f *Function, name string, d protocol.Op) {
@@ -141,11 +158,13 @@ func (g *guest) addOp(f *Function, name string, d protocol.Op) {
 		return g.runOp(c, name, stored, body)
 	})
 	strict, strictRules := g.compile(f, "request of op "+name, d.Request, false)
-	open, openRules := g.compile(f, "", d.Request, true)
+	open := sync.OnceValues(func() (*jsonschema.Schema, *schema.Rules) { return g.compile(f, "", d.Request, true) })
 	op.spec.RequestSchema, op.spec.Validate, op.spec.Required = strict, bodyCheck(strictRules), false
-	op.makeOpen = func(o *spec.Op) { o.RequestSchema, o.Validate = open, bodyCheck(openRules) }
-	op.spec.ReplySchema, _ = g.compile(f, "", d.Reply, true)
-	op.replyRules = g.outputRules(f, "reply of op "+name, d.Reply)
+	op.makeOpen = func(o *spec.Op) {
+		published, rules := open()
+		o.RequestSchema, o.Validate = published, bodyCheck(rules)
+	}
+	op.spec.ReplySchema, op.replyRules = g.output(f, "reply of op "+name, d.Reply)
 	op.spec.Codes = slices.Sorted(maps.Keys(g.description.Errors))
 }
 

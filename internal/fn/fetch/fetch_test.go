@@ -52,7 +52,7 @@ func TestFetch(t *testing.T) {
 		case "/large": // the limit falls within the secret
 			fmt.Fprint(w, strings.Repeat("x", maxBody-8), secret, strings.Repeat("x", maxBody))
 		case "/binary":
-			w.Write(make([]byte, maxBody))
+			fmt.Fprint(w, strings.Repeat("\x00", maxBody))
 		}
 	}))
 	defer api.Close()

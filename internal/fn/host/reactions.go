@@ -95,7 +95,9 @@ func (r *reaction) load(ctx context.Context) error {
 	if err := json.Unmarshal(stored.Value, &cursor); err != nil {
 		return store.Corrupt(r.bucket.Bucket(), stored, err)
 	}
-	r.cursor, r.savedSeq = &cursor, cursor.Seq
+	if r.cursor, r.savedSeq = &cursor, cursor.Seq; r.isHosted { // it may never run for saveIdle
+		r.savedAt = stored.Time
+	}
 	return nil
 }
 

@@ -38,7 +38,11 @@ func (h *host) runSchedules(ctx context.Context) {
 	for _, s := range h.def.Schedules {
 		all.Go(func() { h.runSchedule(ctx, s) })
 	}
-	for ctxtime.Sleep(ctx, abandonedAfter) {
+	pause := abandonedAfter
+	if h.isHosted { // it may never run for that long, and no other build is waiting to start
+		pause = 5 * time.Second
+	}
+	for ; ctxtime.Sleep(ctx, pause); pause = abandonedAfter {
 		if h.preferred.Load() {
 			h.dropAbandonedTicks(ctx)
 		}

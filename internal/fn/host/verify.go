@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"errors"
+	"time"
 
 	"muster/internal/fn/core"
 	"muster/runtime"
@@ -36,11 +37,16 @@ func Verify(ctx context.Context, def, live *core.Function, o Options, create boo
 	if err != nil {
 		return wire.Errorf(wire.Unavailable, "cannot read the records: %s", wire.AsError(err).Message)
 	}
-	return checkSample(def, live, sample)
+	ctx, cancel := context.WithTimeout(ctx, checkWithin)
+	defer cancel()
+	return checkSample(ctx, def, live, sample)
 }
 
-// checkSample refuses a single record only if it is known not to be corrupt.
-func checkSample(def, live *core.Function, sample []wire.Revision) error {
+// checkWithin makes the sample smaller if an upgrade is slow.
+const checkWithin = 10 * time.Second
+
+// checkSample checks records until ctx ends. It refuses a single one only if that is known not to be corrupt.
+func checkSample(ctx context.Context, def, live *core.Function, sample []wire.Revision) error {
 	read := func(f *core.Function, r wire.Revision) error {
 		record, err := f.Decode(r.Value)
 		if err == nil {
@@ -50,6 +56,9 @@ func checkSample(def, live *core.Function, sample []wire.Revision) error {
 	}
 	unreadable := 0
 	for _, r := range sample {
+		if ctx.Err() != nil {
+			break
+		}
 		err := read(def, r)
 		problem, isProblem := errors.AsType[*core.DecodeError](err)
 		if e, isGuestFailure := errors.AsType[*wire.Error](err); isGuestFailure && !isProblem {

@@ -65,7 +65,7 @@ func fail(err error) {
 		reason = protocol.Error(*failure)
 	}
 	line, _ := json.Marshal(protocol.Reply{Fatal: &reason}) // without it, the exit still fails the request
-	fmt.Printf("%s\n", line)
+	fmt.Fprintf(os.Stdout, "%s\n", line)
 	os.Exit(1)
 }
 
@@ -83,7 +83,7 @@ func run(path, cacheDir string) error {
 }
 
 // compiled tells the parent that the module's own code runs from now on.
-func compiled() { fmt.Println() }
+func compiled() { fmt.Fprintln(os.Stdout) }
 
 func runScript(bundle string) error {
 	debug.SetMaxStack(child.MaxMemory)

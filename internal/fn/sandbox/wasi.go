@@ -21,17 +21,7 @@ import (
 
 func runWASI(module []byte, cacheDir string) error {
 	ctx := experimental.WithMemoryAllocator(context.Background(), experimental.MemoryAllocatorFunc(newMemory))
-	config := wazero.NewRuntimeConfigInterpreter()
-	if cacheDir != "" {
-		cache, err := wazero.NewCompilationCacheWithDir(cacheDir)
-		if err != nil {
-			return fmt.Errorf("cannot use its cache: %w", err)
-		}
-		config = wazero.NewRuntimeConfig().WithCompilationCache(cache)
-	}
-	engine := wazero.NewRuntimeWithConfig(ctx, config)
-	wasi_snapshot_preview1.MustInstantiate(ctx, engine)
-	program, err := engine.CompileModule(ctx, module)
+	engine, program, err := compile(ctx, module, cacheDir)
 	if err != nil {
 		return fmt.Errorf("has rejected the module: %w", err)
 	} else if program.ExportedFunctions()["_start"] == nil {
@@ -50,6 +40,24 @@ func runWASI(module []byte, cacheDir string) error {
 		return fmt.Errorf("crashed: %s", strings.TrimPrefix(reason, "module[] function[_start] failed: "))
 	}
 	return errors.New("exited; it must answer requests until its input ends")
+}
+
+func compile(ctx context.Context, module []byte, cacheDir string) (engine wazero.Runtime, program wazero.CompiledModule, err error) {
+	configs := []wazero.RuntimeConfig{wazero.NewRuntimeConfig()} // a cache that fails says nothing about the module
+	if cacheDir == "" {
+		configs[0] = wazero.NewRuntimeConfigInterpreter()
+	} else if cache, err := wazero.NewCompilationCacheWithDir(cacheDir); err == nil {
+		configs = append([]wazero.RuntimeConfig{configs[0].WithCompilationCache(cache)}, configs...)
+	}
+	for _, config := range configs {
+		engine = wazero.NewRuntimeWithConfig(ctx, config)
+		wasi_snapshot_preview1.MustInstantiate(ctx, engine)
+		if program, err = engine.CompileModule(ctx, module); err == nil {
+			break
+		}
+		_ = os.RemoveAll(cacheDir) // so that the next process fills it again
+	}
+	return engine, program, err
 }
 
 // memory is the guest's address space. It is reserved whole, so that growing it copies nothing.

@@ -114,7 +114,7 @@
   }
 
   /** @type {Call} */
-  const call = Object.freeze({
+  const call = {
     get key() { return request.key; },
     get id() { return request.id; },
     get caller() { return request.caller ?? ""; },
@@ -131,7 +131,8 @@
     },
     cancelTimer: (name) => add({ do: "cancel", name: text(name, "the timer's name") }),
     delete: () => add({ do: "delete" }),
-  });
+  };
+  Object.freeze(call);
 
   /** @param {unknown} e */
   const fail = (e) => `"error":${native.encode("the error", failure(e))}`;

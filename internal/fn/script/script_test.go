@@ -76,9 +76,12 @@ func TestHandlers(t *testing.T) {
 func TestDefinitions(t *testing.T) {
 	const op = `name: "f", ops: { a() {} }`
 	for source, want := range map[string]string{
-		`export const x = 1`:           "must have a default export",
-		"\nnull.x":                     "at index.ts:2",
-		`export default { name: "f" }`: "has no op",
+		`export const x = 1`: "must have a default export",
+		"\nnull.x":           "at index.ts:2",
+		`export default { ` + op + `, record: { not: { pattern: "(?:abababab){1000}" } } }`:                                                                "the patterns are too large",
+		`export default { name: "f", ops: Object.fromEntries([...Array(99).keys()].map((i) => ["a" + i, { request: { pattern: "a{999}" }, run() {} }])) }`: "the patterns are too large",
+		`export default { ` + op + `, record: Array(60).fill().reduce((items) => ({ items }), {}) }`:                                                       "nested 48 deep",
+		`export default { name: "f" }`:                                                          "has no op",
 		`export default { name: "status", ops: { a() {} } }`:                                    "reserved",
 		`export default { name: "f", ops: { view() {} } }`:                                      "already in use",
 		`export default { name: "f", ops: { a: 1 } }`:                                           "ops.a must be a function",

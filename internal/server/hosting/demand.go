@@ -87,7 +87,11 @@ func (d *demand) problems() []string {
 	return nil
 }
 
-func (i *instance) takesRequests() bool { return i.demand.isSubscribed.Load() }
+func (i *instance) takesRequests() bool {
+	i.demand.mu.Lock()
+	defer i.demand.mu.Unlock()
+	return i.demand.isSubscribed.Load() && i.demand.failure == nil
+}
 
 func (i *instance) state() string {
 	i.demand.mu.Lock()

@@ -22,6 +22,8 @@ import (
 const (
 	// readyWithin is how long the old version keeps serving beside a new one that is not ready.
 	readyWithin = 10 * time.Second
+	// withdrawWithin is how long an instance keeps a withdrawn grant, so that its successor can take over.
+	withdrawWithin = 3 * time.Second
 	// verifyWithin is how long a node tries to verify a candidate before it refuses it for a fault of its own.
 	verifyWithin = time.Minute
 )
@@ -146,6 +148,10 @@ func (f *function) reconcile(ctx context.Context, r *deployment.Record) (p progr
 		if i != live && i != candidate && (isReplaced || !i.isActive()) {
 			i.retire()
 		}
+		if i != live && deployment.Lack(f.name, wire.FunctionGrants{Sends: i.access.Sends, Events: i.access.Events, Subjects: i.access.Sources}, r.Grants) != "" && !i.isOutgrown { // even if its successor never starts
+			i.isOutgrown = true
+			time.AfterFunc(withdrawWithin, i.retire)
+		}
 		// A removal waits for all work, because it deletes the function's consumers.
 		if i.isRetired() && (i.takesRequests() || !r.IsDeployed()) {
 			p.step = cmp.Or(p.step, fmt.Sprint("stopping version ", i.version.Number))
@@ -175,9 +181,14 @@ func (f *function) serve(live *instance) (p progress, pause time.Duration) {
 		return progress{waitsFor: live, problem: f.progress.problem}, 0
 	case live.err != nil:
 		p.problem = fmt.Sprintf("version %d does not start: %s", live.version.Number, messageOf(live.err))
-		if pause = time.Until(live.loadedAt.Add(backoff.After(f.failures, time.Second, time.Minute))); pause <= 0 {
-			f.host.Log.Error("a hosted function does not start", "function", f.name, "version", live.version.Number)
-			f.failures++
+		longest := time.Minute
+		if code := wire.AsError(live.err).Code; code == wire.FileNotFound || code == wire.DigestMismatch { // an upload changes no record
+			longest = 2 * time.Second
+		}
+		if pause = time.Until(live.loadedAt.Add(backoff.After(f.failures, time.Second, longest))); pause <= 0 {
+			if f.failures++; f.failures == 1 {
+				f.host.Log.Error("a hosted function does not start", "function", f.name, "version", live.version.Number)
+			}
 			live.retire()
 			return p, time.Millisecond
 		}
@@ -186,13 +197,15 @@ func (f *function) serve(live *instance) (p progress, pause time.Duration) {
 	f.failures = 0
 	if left := readyWithin - time.Since(live.activate()); !live.hasBeenReady.Load() && left > 0 {
 		return progress{step: "starting"}, left
+	} else if !live.takesRequests() {
+		return progress{problem: fmt.Sprintf("version %d takes no requests", live.version.Number)}, time.Second
 	}
 	return p, 0
 }
 
 // settle stores the verdict on a candidate that has been loaded, or has failed to load.
-func (f *function) settle(ctx context.Context, r *deployment.Record, candidate, live *instance, p *progress) error {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+func (f *function) settle(parent context.Context, r *deployment.Record, candidate, live *instance, p *progress) error {
+	ctx, cancel := context.WithTimeout(parent, verifyWithin)
 	defer cancel()
 	f.mu.Lock()
 	if f.outdate = cancel; f.stored.record != r { // another node's verdict must not wait for this one
@@ -224,7 +237,9 @@ func (f *function) settle(ctx context.Context, r *deployment.Record, candidate, 
 	if err != nil {
 		refusal = messageOf(err)
 	}
-	_, err = f.host.records.Update(ctx, f.name, store.Origin{}, func(d *deployment.Record, _ uint64) (bool, error) {
+	storing, cancelStoring := context.WithTimeout(parent, 5*time.Second)
+	defer cancelStoring()
+	_, err = f.host.records.Update(storing, f.name, store.Origin{}, func(d *deployment.Record, _ uint64) (bool, error) {
 		return d.Candidate.SHA256 == candidate.version.SHA256 && deployment.Flags(d.Grants) == deployment.Flags(r.Grants) && d.Settle(f.name, r.Attempt, needs, refusal), nil
 	})
 	signal(f.host.changed)

@@ -266,6 +266,45 @@ func TestModulesAreKeptUntilTheFunctionIsRemoved(t *testing.T) {
 	}
 }
 
+func TestALostModuleShowsInStatusAndKeepsNoWithdrawnGrant(t *testing.T) {
+	w := newWorld(t, 300*time.Millisecond)
+	w.call("registry.grant.f", `{"sends":["other.add"]}`)
+	w.mustDeploy("f", counter)
+	w.call("file.remove."+w.await("f", isIdle).Versions[0].SHA256, `{"force":true}`)
+	w.check(os.RemoveAll(w.Dir))
+	w.all()[0].snapshot()[0].pool.StopIdle()
+	natstest.Eventually(t, patience, "status shows why requests fail", func() bool {
+		_, _ = w.nc.Request("muster.f.add.k", nil, time.Second)
+		return strings.Contains(w.call("registry.status.f", ""), "its module is not stored any more")
+	})
+	w.call("registry.grant.f", "{}")
+	w.await("f", func(n wire.FunctionNode) bool { return n.Version == 0 })
+	w.mustDeploy("f", counter)
+	w.await("f", func(n wire.FunctionNode) bool { return n.Version == 1 && len(n.Problems) == 0 })
+}
+
+func TestRemoveLeavesOtherReplicasRunning(t *testing.T) {
+	w := newWorld(t, 0)
+	w.mustDeploy("f", counter)
+	w.call("registry.report.f", `{"replica":"own","version":"0.0.0"}`)
+	if reply := w.call("registry.remove.f", ""); !strings.Contains(reply, `"changed":true`) {
+		t.Error(reply)
+	}
+	if info, err := w.nc.Request(wire.APIConsumerInfo(wire.StreamTriggers, wire.DurableTriggers("f")), nil, patience); err != nil || strings.Contains(string(info.Data), `"error"`) {
+		t.Errorf("its consumer is gone: %v", err)
+	}
+}
+
+func TestWarnings_OmitWhatAGuestHasWritten(t *testing.T) {
+	var out strings.Builder
+	log := slog.New(warnings{slog.NewTextHandler(&out, nil)}).With("function", "f")
+	log.Info("routine")
+	log.Warn("failed", "message", "quoted", "cause", wire.Errorf("Full", "quoted").WithStatus(503), "other", wire.Errorf(wire.Unavailable, "no bucket"))
+	if got := out.String(); strings.Contains(got, "routine") || strings.Contains(got, "quoted") || !strings.Contains(got, "cause=Full") || !strings.Contains(got, "no bucket") {
+		t.Error(got)
+	}
+}
+
 func TestLog_KeepsTheEndAndSaysWhatIsMissing(t *testing.T) {
 	var log guestLog
 	w := &lineWriter{log: &log, version: 1}

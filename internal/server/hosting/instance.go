@@ -28,9 +28,10 @@ type instance struct {
 	access  custom.Grants
 	pool    *child.Pool
 
-	retired <-chan struct{}
-	retire  context.CancelFunc
-	step    atomic.Pointer[string] // of loading
+	retired    <-chan struct{}
+	retire     context.CancelFunc
+	isOutgrown bool                   // it has a grant that was withdrawn; only the function's run uses this field
+	step       atomic.Pointer[string] // of loading
 
 	// These fields are set before loaded is closed.
 	loaded   chan struct{}
@@ -127,14 +128,14 @@ func (i *instance) load(ctx context.Context, isCandidate bool) (*core.Function, 
 	i.step.Store(new("compiling"))
 	def, err := core.FromGuest(i.pool.Ask)
 	switch {
-	case err != nil && wire.AsError(err).Code == wire.Busy:
+	case isTransient(err):
 		return nil, err
 	case err != nil:
-		i.host.dropCompiled(i.version.SHA256) // it may be what is broken
 		return nil, wire.Errorf(wire.InvalidRequest, "%s", messageOf(err))
 	case def.Name != i.name:
 		return nil, wire.Errorf(wire.InvalidRequest, "the module is the function %s", def.Name)
 	}
+	i.step.Store(new("verifying"))
 	def.Fetcher = fetch.New(i.host.secrets, i.allowFetch)
 	return def, nil
 }
@@ -152,17 +153,6 @@ func (f *function) allowFetch(request wire.Fetch) error {
 	}
 	return nil
 }
-
-// warnings drops what a replica logs about its own start and stop, which is routine on a node.
-type warnings struct{ slog.Handler }
-
-func (w warnings) Enabled(ctx context.Context, level slog.Level) bool {
-	return (level >= slog.LevelWarn || w.Handler.Enabled(ctx, slog.LevelDebug)) && w.Handler.Enabled(ctx, level)
-}
-func (w warnings) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return warnings{w.Handler.WithAttrs(attrs)}
-}
-func (w warnings) WithGroup(name string) slog.Handler { return warnings{w.Handler.WithGroup(name)} }
 
 // fault counts the processes that the guest has lost for one reason.
 type fault struct {

@@ -2,6 +2,8 @@ package hosting
 
 import (
 	"bytes"
+	"context"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -88,3 +90,30 @@ func (w *lineWriter) Write(data []byte) (int, error) {
 	}
 	return len(data), nil
 }
+
+// warnings passes a replica's log to the node's. It drops what the replica says about its own start and stop,
+// which is routine here, and the text of the errors that the guest has chosen.
+type warnings struct{ slog.Handler }
+
+func (w warnings) Enabled(ctx context.Context, level slog.Level) bool {
+	return (level >= slog.LevelWarn || w.Handler.Enabled(ctx, slog.LevelDebug)) && w.Handler.Enabled(ctx, level)
+}
+
+func (w warnings) Handle(ctx context.Context, r slog.Record) error {
+	kept := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
+	r.Attrs(func(a slog.Attr) bool {
+		if e, isWire := a.Value.Any().(*wire.Error); isWire && (e.Status() < 500 || e.Status() != e.Code.Status()) {
+			a.Value = slog.StringValue(string(e.Code))
+		}
+		if a.Key != "message" { // of a dead letter, which has it too
+			kept.AddAttrs(a)
+		}
+		return true
+	})
+	return w.Handler.Handle(ctx, kept)
+}
+
+func (w warnings) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return warnings{w.Handler.WithAttrs(attrs)}
+}
+func (w warnings) WithGroup(name string) slog.Handler { return warnings{w.Handler.WithGroup(name)} }

@@ -75,10 +75,6 @@ func digestOf(path string) string {
 	return hex.EncodeToString(sum.Sum(nil))
 }
 
-func (h *Host) dropCompiled(digest string) {
-	_ = os.RemoveAll(filepath.Join(h.Dir, digest+compiledSuffix)) // pruneModules tries again
-}
-
 // pruneModules deletes the copies that neither an instance nor the next rollback needs.
 func (h *Host) pruneModules() {
 	entries, _ := os.ReadDir(h.Dir) // before the instances, so that a new one's files are not among them

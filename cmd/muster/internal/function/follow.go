@@ -24,6 +24,8 @@ const (
 	followInterval = 50 * time.Millisecond
 	// followWithin exceeds a node's own limits for compiling and verifying a module.
 	followWithin = 10 * time.Minute
+	// retriedWithin is how soon a node tries again to load a module that it has missed.
+	retriedWithin = 5 * time.Second
 	// quietFor is how long a change may take before its steps are printed.
 	quietFor = time.Second
 )
@@ -125,9 +127,9 @@ func (n Named) follow(ctx context.Context, std cli.Streams, client *caller.Clien
 		if time.Since(began) > quietFor && (!done || display.IsTerminal()) {
 			display.Paint(progressOf(n.Function, d))
 		}
-		if err != nil {
+		if err != nil && (cmdio.ExitCodeOf(err) != cli.Fault || time.Since(began) > retriedWithin) {
 			return d, err
-		} else if done {
+		} else if done && err == nil {
 			break
 		}
 		ctxtime.Sleep(ctx, min(followInterval+time.Since(began)/20, time.Second))
