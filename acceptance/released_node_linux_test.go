@@ -277,6 +277,12 @@ func TestReleased_ClusterUpgrade(t *testing.T) {
 			out, _ := runQuietly("status", "-o", "json", "--context", f.operator)
 			return strings.Contains(out, thirdRelease) == (i < 2)
 		})
+		if i == 0 { // the other nodes take it up when they are upgraded
+			f.current.asAdmin("function", "deploy", "../examples/counter/counter.js", "--nats", "tls://"+f.current.hosts[0])
+		}
+		if reply := mustRequest(t, f.current.connect(f.operator, f.current.onlyNode(i)), "muster.counter.add.k", `{"by":1}`, wire.HeaderRequestID, fmt.Sprint(i)); string(reply.raw) != fmt.Sprintf(`{"value":%d}`, i+1) {
+			t.Errorf("a hosted function answers %s through node %d", reply.raw, i+1)
+		}
 		f.checkHealthy("web")
 		f.ship(f.current, fmt.Sprint("v", i+1), "first")
 	}

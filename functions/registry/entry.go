@@ -34,7 +34,7 @@ func (e *entry) clone() *entry { return &entry{e.LastSeen, maps.Clone(e.Replicas
 func (e *entry) live(now time.Time) map[string]replica {
 	live := map[string]replica{}
 	for id, r := range e.Replicas {
-		if now.Sub(r.Seen) <= custom.ReportLifetime {
+		if now.Sub(r.Seen) <= custom.ReportLifetime && id != custom.HostedReplica { // an older registry stores those too
 			live[id] = r
 		}
 	}

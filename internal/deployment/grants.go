@@ -71,6 +71,5 @@ func Lack(function string, needs, granted wire.FunctionGrants) string {
 	granted.Subjects = slices.DeleteFunc(slices.Clone(granted.Subjects), func(old string) bool {
 		return slices.ContainsFunc(missing.Subjects, func(pattern string) bool { return custom.Overlap(old, pattern) })
 	})
-	lacking := strings.Join(slices.Concat(missing.Sends, missing.Events, missing.Subjects, missing.Origins, missing.Secrets), ", ")
-	return fmt.Sprintf("it has not been granted %s; an admin can approve that with: muster function grant %s %s", lacking, function, Flags(Union(needs, granted)))
+	return fmt.Sprintf("it lacks the grant %s; an admin can approve that with: muster function grant %s %s", Flags(missing), function, Flags(Union(needs, granted)))
 }

@@ -44,6 +44,7 @@ type NodeState struct {
 // Summarize returns the state of a function whose record has the given revision.
 func (r *Record) Summarize(function string, revision uint64, answers []Answer) wire.Deployment {
 	d := wire.Deployment{Live: r.Live, Attempt: r.Attempt, Pending: r.Candidate.Number, Refusal: r.Refusal, Versions: r.Versions, Grants: r.Grants}
+	isLacking := Lack(function, r.Version(r.Live).Needs, r.Grants) != ""
 	for _, a := range answers {
 		state, isKnown := a.Functions[function]
 		if state.Node = a.Node; !isKnown {
@@ -53,6 +54,9 @@ func (r *Record) Summarize(function string, revision uint64, answers []Answer) w
 			state.State, state.Since = wire.NodeUnreachable, a.Since
 		} else if state.Revision < revision && (isKnown || r.IsDeployed()) {
 			state.Step = "reading the deployment"
+		}
+		if isLacking { // its replica then reports each permission that is missing
+			state.Problems = nil
 		}
 		d.Nodes = append(d.Nodes, state.FunctionNode)
 	}

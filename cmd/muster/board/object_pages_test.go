@@ -114,6 +114,16 @@ func TestFunctionPage_ListsNoTimersOfALargeBucket(t *testing.T) {
 	})
 }
 
+func TestFunctionPage_ShowsADeployment(t *testing.T) {
+	withBoard(t, "x", func(_ *testing.T, f *fixture) {
+		f.reply("registry.status.shop", wire.FunctionStatus{CustomFunction: wire.CustomFunction{Deployment: &wire.Deployment{
+			Live: 1, Versions: []wire.FunctionVersion{{Number: 1}, {Number: 2, By: "<ann>", RolledBack: true}}, Grants: wire.FunctionGrants{Secrets: []string{"key"}},
+			Nodes: []wire.FunctionNode{{Node: "n3", State: wire.NodeUnreachable}},
+		}}})
+		f.expect("/functions/shop", http.StatusOK, "unreachable", "rolled back", "&lt;ann&gt;", "--secrets key")
+	})
+}
+
 func TestOverview_LinksHealthyFunctions(t *testing.T) {
 	summary := glance.Summary{Sections: []glance.Section{{Title: "functions", Counts: []spec.Count{{State: "healthy (ipam, shop)", N: 2}}}}}
 	var out strings.Builder

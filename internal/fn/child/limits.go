@@ -47,8 +47,9 @@ func (p *process) begin(l limits) {
 
 // violation is the reason why a process is unusable. Its text continues a sentence about the guest.
 type violation struct {
-	code wire.Code
-	text string
+	code   wire.Code
+	text   string
+	isLoop bool
 }
 
 // usage is one sample of a process.
@@ -76,11 +77,11 @@ func (m *meter) check(current *phase, u usage) *violation {
 	}
 	switch m.last = u; {
 	case current.cpu > 0 && u.cpu-m.cpuFrom > current.cpu:
-		return &violation{wire.Internal, fmt.Sprintf("used more than %v of CPU time", current.cpu)}
+		return &violation{code: wire.Internal, text: fmt.Sprintf("used more than %v of CPU time", current.cpu), isLoop: true}
 	case current.memory > 0 && u.resident > current.memory:
-		return &violation{wire.Internal, fmt.Sprintf("used more than %d MiB of memory", current.memory*2/3>>20)}
+		return &violation{code: wire.Internal, text: fmt.Sprintf("used more than %d MiB of memory", current.memory*2/3>>20)}
 	case current.stall > 0 && m.stalled > current.stall:
-		return &violation{wire.Unavailable, fmt.Sprintf("has neither replied nor worked for %v", current.stall)}
+		return &violation{code: wire.Unavailable, text: fmt.Sprintf("has neither replied nor worked for %v", current.stall)}
 	}
 	return nil
 }

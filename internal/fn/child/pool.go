@@ -8,6 +8,7 @@ import (
 	"context"
 	"io"
 	"os/exec"
+	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -40,9 +41,10 @@ type Pool struct {
 	config   Config
 	warm     chan *process // the idle process that is used first, so that it stays in the CPU's caches
 	idle     chan *process
-	starting chan struct{}   // has an element while a process starts
-	slots    chan struct{}   // has an element for each process
-	waitedAt atomic.Int64    // when a request last waited for growAfter, in Unix nanoseconds
+	starting chan struct{} // has an element while a process starts
+	slots    chan struct{} // has an element for each process
+	waitedAt atomic.Int64  // when a request last waited for growAfter, in Unix nanoseconds
+	lastLoop atomic.Pointer[loop]
 	open     context.Context //nolint:containedctx // its end kills the processes
 	close    context.CancelFunc
 }
@@ -59,6 +61,9 @@ func New(c Config) *Pool {
 
 // Ask implements [protocol.Guest].
 func (p *Pool) Ask(request protocol.Request) (protocol.Reply, error) {
+	if failure := p.recall(request); failure != nil {
+		return protocol.Reply{}, failure
+	}
 	proc, err := p.acquire()
 	if err != nil {
 		return protocol.Reply{}, err
@@ -69,6 +74,9 @@ func (p *Pool) Ask(request protocol.Request) (protocol.Reply, error) {
 	}
 	switch {
 	case failure != nil:
+		if v := proc.violation(); v != nil && v.isLoop {
+			p.lastLoop.Store(&loop{request, failure, time.Now()})
+		}
 		return reply, p.fail(proc, failure)
 	case len(p.slots) > 1 && time.Since(time.Unix(0, p.waitedAt.Load())) > shrinkAfter:
 		p.discard(proc)
@@ -80,6 +88,25 @@ func (p *Pool) Ask(request protocol.Request) (protocol.Reply, error) {
 		}
 	}
 	return reply, nil
+}
+
+// loop is a request that has used up its CPU time. A caller that gets no reply for that long sends copies.
+type loop struct {
+	protocol.Request
+	failure *wire.Error
+	at      time.Time
+}
+
+const rememberFor = 2 * time.Second
+
+// recall returns the failure of the latest loop if r has the same input, and otherwise nil.
+func (p *Pool) recall(r protocol.Request) *wire.Error {
+	if l := p.lastLoop.Load(); l != nil && time.Since(l.at) < rememberFor {
+		if r.ID, r.Time = l.ID, l.Time; reflect.DeepEqual(r, l.Request) {
+			return l.failure
+		}
+	}
+	return nil
 }
 
 // acquire returns an idle process, or a new one.

@@ -155,9 +155,9 @@ func (p *process) failure(who string, fatal *protocol.Error, broken string) *wir
 	switch {
 	case v != nil:
 	case broken != "":
-		v = &violation{wire.Internal, "broke the protocol: " + broken}
+		v = &violation{code: wire.Internal, text: "broke the protocol: " + broken}
 	case fatal != nil:
-		v = &violation{wire.Internal, printable(fatal.Message)}
+		v = &violation{code: wire.Internal, text: printable(fatal.Message)}
 	default:
 		v = p.describeEnd()
 	}
@@ -177,12 +177,12 @@ func (p *process) describeEnd() *violation {
 	select {
 	case <-p.ended:
 	case <-time.After(2 * time.Second):
-		return &violation{wire.Internal, "broke the protocol: it closed its output"}
+		return &violation{code: wire.Internal, text: "broke the protocol: it closed its output"}
 	}
 	if status, _ := p.cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signal() == syscall.SIGKILL || status.Signal() == syscall.SIGTERM {
-		return &violation{wire.Busy, "was killed by another process, or by the kernel for lack of memory"}
+		return &violation{code: wire.Busy, text: "was killed by another process, or by the kernel for lack of memory"}
 	}
-	return &violation{wire.Internal, fmt.Sprintf("ended its process (%s); its log may say why", p.cmd.ProcessState)}
+	return &violation{code: wire.Internal, text: fmt.Sprintf("ended its process (%s); its log may say why", p.cmd.ProcessState)}
 }
 
 // countingWriter enforces the limit on a guest's standard error.
@@ -193,7 +193,7 @@ type countingWriter struct {
 
 func (w countingWriter) Write(data []byte) (int, error) {
 	if w.isSandboxed && w.logged.Add(int64(len(data))) > maxLogged {
-		w.stop(&violation{wire.Internal, fmt.Sprintf("printed more than %d MiB", maxLogged>>20)})
+		w.stop(&violation{code: wire.Internal, text: fmt.Sprintf("printed more than %d MiB", maxLogged>>20)})
 	} else {
 		_, _ = w.to.Write(data) // a log that fails must not block the guest
 	}

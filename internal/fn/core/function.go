@@ -90,7 +90,9 @@ func (f *Function) Err() error {
 // namespace, because metrics and spans do not tell them apart.
 func (f *Function) checkNew(what, name string) {
 	f.check(what, custom.CheckWord(name))
-	if f.Ops[name] != nil || f.Effects[name] != nil || slices.Contains(builtInOps, name) {
+	if slices.Contains(builtInOps, name) {
+		f.check(what+" "+name, errors.New("the name is already in use by an op that every function has"))
+	} else if f.Ops[name] != nil || f.Effects[name] != nil {
 		f.check(what+" "+name, errors.New("the name is already in use by an op or an effect"))
 	}
 }

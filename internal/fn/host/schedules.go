@@ -29,6 +29,7 @@ const (
 	// abandonedAfter is how long a tick must be overdue while this replica runs to show that no build with
 	// its schedule is left.
 	abandonedAfter = 10 * time.Minute
+	replacedAfter  = 12 * time.Second
 )
 
 // runSchedules runs until ctx ends.
@@ -38,13 +39,13 @@ func (h *host) runSchedules(ctx context.Context) {
 	for _, s := range h.def.Schedules {
 		all.Go(func() { h.runSchedule(ctx, s) })
 	}
-	pause := abandonedAfter
-	if h.isHosted { // it may never run for that long, and no other build is waiting to start
-		pause = 5 * time.Second
+	// A hosted replica may never run for abandonedAfter. It replaces every version that started before it.
+	if started := h.now(); h.isHosted && ctxtime.Sleep(ctx, replacedAfter) && h.preferred.Load() {
+		h.dropTicks(ctx, func(stored wire.Revision, _ custom.Tick) bool { return stored.Time.Before(started) })
 	}
-	for ; ctxtime.Sleep(ctx, pause); pause = abandonedAfter {
+	for ctxtime.Sleep(ctx, abandonedAfter) {
 		if h.preferred.Load() {
-			h.dropAbandonedTicks(ctx)
+			h.dropTicks(ctx, func(_ wire.Revision, tick custom.Tick) bool { return h.now().Sub(tick.Due) > abandonedAfter })
 		}
 	}
 }
@@ -103,9 +104,9 @@ func (h *host) tick(ctx context.Context, s core.Schedule, isLast bool) (wait tim
 	return 0, h.runDue(ctx, due{timer, stored, next, s.Key, bySchedule + s.Op}, isLast)
 }
 
-// dropAbandonedTicks removes the ticks of schedules that earlier builds had. After an error, the next
+// dropTicks removes the abandoned ticks of schedules that only other builds have. After an error, the next
 // call does the rest.
-func (h *host) dropAbandonedTicks(ctx context.Context) {
+func (h *host) dropTicks(ctx context.Context, isAbandoned func(wire.Revision, custom.Tick) bool) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	for stored := (wire.Revision{}); ; {
@@ -115,7 +116,7 @@ func (h *host) dropAbandonedTicks(ctx context.Context) {
 		}
 		isOwn := slices.ContainsFunc(h.def.Schedules, func(s core.Schedule) bool { return custom.SchedulePrefix+s.ID() == stored.Key })
 		var tick custom.Tick
-		if !isOwn && json.Unmarshal(stored.Value, &tick) == nil && h.now().Sub(tick.Due) > abandonedAfter && h.drop(ctx, stored) != nil {
+		if !isOwn && json.Unmarshal(stored.Value, &tick) == nil && isAbandoned(stored, tick) && h.drop(ctx, stored) != nil {
 			return
 		}
 	}

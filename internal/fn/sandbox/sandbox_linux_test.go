@@ -45,6 +45,8 @@ func TestScriptsAreStopped(t *testing.T) {
 	} {
 		if err := ask(op); err == nil || !strings.Contains(err.Error(), "the handler of "+op+" "+want) {
 			t.Errorf("%s: %v", op, err)
+		} else if strings.Contains(want, "CPU") && ask(op) != err { //nolint:errorlint // the same value shows that it has not run again
+			t.Errorf("%s has used up its time twice", op)
 		} else if err := ask("ok"); err != nil {
 			t.Errorf("after %s: %v", op, err)
 		}

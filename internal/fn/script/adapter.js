@@ -11,6 +11,7 @@
  * @typedef {object} Native
  * @property {(what: string, value: unknown) => string} encode returns JSON, or throws
  * @property {(text: string) => void} print
+ * @property {(report: (e: unknown) => void) => void} onUnhandled sets what gets the reasons of promises that nothing has handled
  * @property {(stack?: string) => string} place returns FILE:LINE in the user's code, of a stack trace or of the caller
  */
 
@@ -30,9 +31,8 @@
   /** @param {unknown} value */
   function show(value) {
     if (value instanceof Error) return value.stack || String(value);
-    if (value instanceof Map || value instanceof Set) return show([...value]);
     try {
-      return typeof value === "object" ? JSON.stringify(value, (_, v) => (typeof v === "bigint" ? `${v}n` : v)) : String(value);
+      return typeof value === "object" ? JSON.stringify(value, (_, v) => (typeof v === "bigint" ? `${v}n` : v instanceof Map || v instanceof Set ? [...v] : v)) : String(value);
     } catch {
       return "[an object that cannot be shown]";
     }
@@ -50,6 +50,9 @@
     setTimeout: missing("setTimeout", "use c.setTimer"),
     setInterval: missing("setInterval", "use schedules"),
   });
+
+  Number.prototype.toLocaleString = missing("toLocaleString", "there is no Intl, so use toFixed");
+  native.onUnhandled((e) => log("an exception was not awaited:", e));
 
   /** The caller learns only the kind and the place of an exception, because its message may quote a record.
    * @param {unknown} e */
@@ -148,6 +151,7 @@
     const { handlers, on, upgrades, description } = load(definition);
     /** @param {object | undefined} record @param {unknown} result @param {string} [kind] */
     function settle(record, result, kind) {
+      if (result instanceof Error) return fail(result); // as if it had been thrown, which was meant
       // Nobody reads what an arrow function happens to return from a private op or a reaction.
       const isIgnored = kind === "event" || (kind === "private" && (typeof result !== "object" || Array.isArray(result)));
       return finish(kind === "read" ? undefined : record, isIgnored ? undefined : result);

@@ -14,6 +14,7 @@ import (
 	"io"
 	mathrand "math/rand/v2"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,6 +42,8 @@ const Exports = "__muster"
 // maxCallDepth is far more than data within Muster's limits needs.
 const maxCallDepth = 2000
 
+const maxUnhandled = 10 // that one request logs
+
 // Script is a loaded function. Only Interrupt may be called concurrently with other methods.
 type Script struct {
 	VM *sobek.Runtime
@@ -48,6 +51,10 @@ type Script struct {
 	log     io.Writer
 	handle  sobek.Callable
 	decoder jsontext.Decoder
+
+	unhandled []*sobek.Promise // rejected during this request
+	report    sobek.Callable
+
 	// The clock and the random numbers are functions of the request, so that each run of a handler does the same.
 	now    time.Time
 	salt   string
@@ -63,6 +70,13 @@ func New(log io.Writer) (s *Script, serve sobek.Callable, err error) {
 	vm.SetMaxCallStackSize(maxCallDepth)
 	vm.SetTimeSource(func() time.Time { return s.now })
 	vm.SetRandSource(func() float64 { return mathrand.New(s.source()).Float64() }) //nolint:gosec // Math.random promises no more
+	vm.SetPromiseRejectionTracker(func(p *sobek.Promise, op sobek.PromiseRejectionOperation) {
+		if op == sobek.PromiseRejectionHandle {
+			s.unhandled = slices.DeleteFunc(s.unhandled, func(other *sobek.Promise) bool { return other == p })
+		} else if len(s.unhandled) < maxUnhandled {
+			s.unhandled = append(s.unhandled, p)
+		}
+	})
 	native := vm.NewObject()
 	err = errors.Join(
 		webapi.Install(vm, readerFunc(func(p []byte) (int, error) { return s.source().Read(p) })),
@@ -70,6 +84,7 @@ func New(log io.Writer) (s *Script, serve sobek.Callable, err error) {
 			return vm.ToValue(string(s.Encode(c.Argument(0).String(), c.Argument(1))))
 		}),
 		native.Set("print", func(text string) { s.print(text) }),
+		native.Set("onUnhandled", func(report sobek.Callable) { s.report = report }),
 		native.Set("place", func(c sobek.FunctionCall) sobek.Value {
 			if len(c.Arguments) > 0 {
 				return vm.ToValue(placeIn(c.Argument(0).String()))
@@ -179,6 +194,12 @@ func (s *Script) Answer(line []byte) ([]byte, error) {
 	}
 	seq := request.Get("seq").ToInteger()
 	fields, err := s.handle(nil, request)
+	for _, p := range s.unhandled {
+		if err == nil {
+			_, err = s.report(nil, p.Result())
+		}
+	}
+	s.unhandled = nil
 	if err != nil {
 		return nil, s.Explain(err)
 	}

@@ -39,6 +39,7 @@ func TestHandlers(t *testing.T) {
 		{code: `for await (const x of (async function* () { yield 1 })()) r.x = x`, want: `{}`, record: `{"x":1}`},
 		{code: `r.gone = undefined`, want: `{}`},
 		{code: `r.a = 1; throw c.error("Full", "no seats")`, want: "Full: no seats"},
+		{code: `r.a = 1; return c.invalid("by", "is odd")`, want: "InvalidRequest: field by is odd"},
 		{code: `throw c.invalid("by", "is odd")`, want: "InvalidRequest: field by is odd"},
 		{code: `throw c.error("Other", "x")`, want: failed + "the error code Other is not among the function's errors, at index.ts:3"},
 		{code: `r.a = 1; b.secret.x`, want: failed + "it threw TypeError at index.ts:3; see its log"},
@@ -157,6 +158,18 @@ func TestLog(t *testing.T) {
 	}
 	call(guesttest.Run[value](t, def), "op", "{}")
 	if want := "a {\"n\":\"1n\"} [2]\nRangeError: why\n\tat inner (index.ts:1)\n\tat op (index.ts:3)\n"; log.String() != want+want { // fntest runs it twice
+		t.Errorf("the log has:\n%s", &log)
+	}
+}
+
+func TestAnExceptionThatNothingAwaitsIsLogged(t *testing.T) {
+	var log strings.Builder
+	def, err := guesttest.Define(t, `const fail = async (why) => { throw new Error(why) };
+		export default { name: "f", ops: { op() { fail("lost"); fail("caught").catch(() => {}) } } }`, &log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if call(guesttest.Run[value](t, def), "op", "{}"); !strings.Contains(log.String(), "Error: lost") || strings.Contains(log.String(), "caught") {
 		t.Errorf("the log has:\n%s", &log)
 	}
 }

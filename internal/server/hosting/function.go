@@ -141,7 +141,7 @@ func (f *function) instanceOf(ctx context.Context, v wire.FunctionVersion, r *de
 func (f *function) reconcile(ctx context.Context, r *deployment.Record) (p progress, pause time.Duration) {
 	live, candidate := f.instanceOf(ctx, r.Version(r.Live), r), f.instanceOf(ctx, r.Candidate, r)
 	if live != nil {
-		p, pause = f.serve(live)
+		p, pause = f.serve(live, r.Grants)
 	}
 	isReplaced := p.step == "" && p.waitsFor == nil && p.problem == ""
 	for _, i := range f.snapshot() {
@@ -173,7 +173,7 @@ func (f *function) reconcile(ctx context.Context, r *deployment.Record) (p progr
 }
 
 // serve makes the live version take requests.
-func (f *function) serve(live *instance) (p progress, pause time.Duration) {
+func (f *function) serve(live *instance, grants wire.FunctionGrants) (p progress, pause time.Duration) {
 	switch {
 	case !live.isLoaded():
 		f.mu.Lock()
@@ -195,7 +195,11 @@ func (f *function) serve(live *instance) (p progress, pause time.Duration) {
 		return p, pause
 	}
 	f.failures = 0
-	if left := readyWithin - time.Since(live.activate()); !live.hasBeenReady.Load() && left > 0 {
+	patience := readyWithin
+	if deployment.Lack(f.name, live.version.Needs, grants) != "" { // it may never be ready
+		patience = time.Second
+	}
+	if left := patience - time.Since(live.activate()); !live.hasBeenReady.Load() && left > 0 {
 		return progress{step: "starting"}, left
 	} else if !live.takesRequests() {
 		return progress{problem: fmt.Sprintf("version %d takes no requests", live.version.Number)}, time.Second

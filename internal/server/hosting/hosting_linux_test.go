@@ -283,6 +283,17 @@ func TestALostModuleShowsInStatusAndKeepsNoWithdrawnGrant(t *testing.T) {
 	w.await("f", func(n wire.FunctionNode) bool { return n.Version == 1 && len(n.Problems) == 0 })
 }
 
+func TestAnEditedScheduleDisappears(t *testing.T) {
+	w := newWorld(t, 0)
+	w.mustDeploy("f", counter+`, schedules: [{ when: "0 0 1 1 *", op: "add", key: "k" }]`)
+	natstest.Eventually(t, patience, "the tick is stored", func() bool { return strings.Contains(w.call("registry.status.f", ""), "0 0 1 1") })
+	w.mustDeploy("f", counter+`, schedules: [{ when: "0 0 2 2 *", op: "add", key: "k" }]`)
+	natstest.Eventually(t, patience, "only the new tick is left", func() bool {
+		status := w.call("registry.status.f", "")
+		return strings.Contains(status, "0 0 2 2") && !strings.Contains(status, "0 0 1 1")
+	})
+}
+
 func TestRemoveLeavesOtherReplicasRunning(t *testing.T) {
 	w := newWorld(t, 0)
 	w.mustDeploy("f", counter)

@@ -168,6 +168,7 @@ const (
 
 func (i *instance) noteFault(text string) {
 	i.log.add(i.version.Number, "muster: "+text)
+	i.metrics.faults.Add(1)
 	i.faultsMu.Lock()
 	defer i.faultsMu.Unlock()
 	latest := fault{text, 1, time.Now()}

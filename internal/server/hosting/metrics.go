@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -17,6 +18,7 @@ type metrics struct {
 	mu      sync.Mutex
 	totals  map[string]series // of the replicas that have stopped
 	running []*prometheus.Registry
+	faults  atomic.Uint64
 }
 
 // series is one metric with its labels.
@@ -81,6 +83,8 @@ func (h *Host) Collect(out chan<- prometheus.Metric) {
 		if !f.current().record.IsDeployed() {
 			continue
 		}
+		faults := prometheus.NewDesc("muster_guest_faults_total", "Processes of a hosted function that were killed, crashed or could not start.", nil, prometheus.Labels{"function": f.name})
+		out <- prometheus.MustNewConstMetric(faults, prometheus.CounterValue, float64(f.metrics.faults.Load()))
 		f.metrics.mu.Lock()
 		all := plus(f.metrics.totals, f.metrics.running...)
 		f.metrics.mu.Unlock()

@@ -51,7 +51,7 @@ func (c deploy) Run(ctx context.Context, std cli.Streams) error {
 		began, stamp := time.Now(), source.Stamp()
 		file, err := build(ctx, source, dir, std.Err)
 		if err == nil && file.SHA256 != deployed {
-			if deployed, err = "", c.deploy(ctx, std, file); err == nil {
+			if deployed, err = "", c.deploy(ctx, std, source, file); err == nil {
 				deployed = file.SHA256
 			}
 		}
@@ -90,10 +90,10 @@ func build(ctx context.Context, source *module.Source, dir string, messages io.W
 	return ship.Describe(ctx, path)
 }
 
-func (c deploy) deploy(ctx context.Context, std cli.Streams, file ship.File) error {
+func (c deploy) deploy(ctx context.Context, std cli.Streams, source *module.Source, file ship.File) error {
 	def, err := module.Describe(ctx, file.Path, safeWriter{std.Err})
 	if err != nil {
-		return notDeployed(ctx, err)
+		return notDeployed(ctx, fmt.Errorf("%s: %w", filepath.Base(cmp.Or(source.Main, source.Root)), err))
 	}
 	n := Named{def.Name, c.Flags}
 	client, err := n.open(nil)
@@ -152,5 +152,9 @@ func (c rollback) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer client.Close()
+	// In an outage this fails, and leaves no change whose outcome is unknown.
+	if err := client.Request(ctx, c.subject("deployment"), nil, &wire.Deployment{}); err != nil {
+		return cli.Exit(cmdio.ExitCodeOf(err), fmt.Errorf("%w\nThe rollback was not requested.", ship.Plain(err))) //nolint:staticcheck // it is the command's output
+	}
 	return c.change(ctx, std, client, "rollback", wire.RollBackFunction{To: *cmp.Or(c.To, new(0))})
 }

@@ -44,9 +44,9 @@ type deployed struct {
 func (n Named) change(ctx context.Context, std cli.Streams, client *caller.Client, op string, body any) error {
 	var change wire.DeploymentChange
 	if err := client.Request(ctx, n.subject(op), body, &change); err != nil && op == "rollback" {
-		return client.AdviseRetry(plain(err))
+		return client.NoteUncertain(plain(err), "The rollback may still take effect. Repeat it only with --id %s, or it may go back two versions.")
 	} else if err != nil {
-		return plain(err)
+		return client.NoteUncertain(plain(err), "The deployment (request %s) may still take effect. It is safe to run the command again.")
 	}
 	d, err := n.follow(ctx, std, client, func(d wire.Deployment) (bool, error) { return judge(change, d) })
 	if err != nil {

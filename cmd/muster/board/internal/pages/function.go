@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"muster/internal/deployment"
 	"muster/internal/health"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -61,6 +62,9 @@ func loadFunction(ctx context.Context, src Source, r Route) (Page, error) {
 	summary.addFact("dead letters", number(f.DeadLetters))
 	summary.Footer = slices.Concat(text("See:"), code(f.See))
 	p.Sections = []Section{summary}
+	if f.Deployment != nil {
+		p.Sections = append(p.Sections, deploymentSections(*f.Deployment)...)
+	}
 	if len(f.Schedules) > 0 {
 		s := Section{Title: "schedules", Columns: []string{"schedule", "op", "key", "next tick"}}
 		for _, t := range f.Schedules {
@@ -70,6 +74,27 @@ func loadFunction(ctx context.Context, src Source, r Route) (Page, error) {
 	}
 	p.Sections = append(p.Sections, loadTimers(ctx, src, r.Name, f.Bytes), loadRecordChanges(ctx, src, r.Name))
 	return p, nil
+}
+
+func deploymentSections(d wire.Deployment) []Section {
+	nodes := Section{Title: "nodes", Columns: []string{"node", "state", "version", "step"}}
+	for _, n := range d.Nodes {
+		nodes.addRow(text(n.Node), text(n.State), number(n.Version), text(n.Step))
+	}
+	versions := Section{Title: "versions", Columns: []string{"version", "deployed", "by", "state"}}
+	for _, v := range slices.Backward(d.Versions) {
+		var state string
+		if v.Number == d.Live {
+			state = "live"
+		} else if v.RolledBack {
+			state = "rolled back"
+		}
+		versions.addRow(number(v.Number), ago(v.Time), text(v.By), text(state))
+	}
+	if grants := deployment.Flags(d.Grants); grants != "" {
+		versions.Footer = slices.Concat(text("Grants:"), code(grants))
+	}
+	return []Section{nodes, versions}
 }
 
 func dueOf(t wire.FunctionTimer) Cell {
