@@ -53,6 +53,9 @@ func everyChange() []changeRequest {
 	for _, fn := range builtin.Values() {
 		for _, op := range fn.Ops {
 			prefix := fn.Name + "." + op.Name
+			if prefix == "registry.grant" { // muster serve lacks it
+				continue
+			}
 			if op.Changes && !slices.ContainsFunc(all, func(c changeRequest) bool { return strings.HasPrefix(c.path, prefix+".") }) {
 				all = append(all, changeRequest{path: prefix + strings.Repeat(".other", len(op.IDs))})
 			}

@@ -268,6 +268,8 @@ func useTriggers(t *testing.T, nc *nats.Conn) {
 
 // rarelyUsed lists the permissions that not every run exercises.
 var rarelyUsed = map[string]string{
+	"muster.registry.grant.> " + wire.QueueGroup(wire.Registry): "only by a node",
+
 	"muster.declare.label.*":                                  "a sled is a hive, as in TestSledAsHive",
 	"$JS.API.STREAM.MSG.GET.KV_muster_reported":               "the hourly collection of files and secrets",
 	"$JS.API.CONSUMER.INFO.KV_muster_racks.muster-join":       "the work queue is there with other settings",

@@ -35,13 +35,16 @@ func (r *registry) deploymentOps() []runtime.Op {
 	}
 	grant, logs := op("grant", "replace the grants of a hosted function", true), op("logs", "show what a hosted function has printed", false)
 	grant.Private, logs.Restricted = true, true
-	return []runtime.Op{
+	ops := []runtime.Op{
 		runtime.NewOp[wire.DeployFunction, wire.DeploymentChange](op("deploy", "have the nodes verify and serve a stored module", true), r.deploy),
 		runtime.NewOp[wire.RollBackFunction, wire.DeploymentChange](op("rollback", "have the nodes serve an earlier version of a function", true), r.rollBack),
-		runtime.NewOp[wire.FunctionGrants, wire.DeploymentChange](grant, r.grant),
 		runtime.NewOp[struct{}, wire.Deployment](op("deployment", "show a hosted function's versions, and its state on each node", false), r.deployment),
 		runtime.NewOp[wire.FunctionLogQuery, wire.FunctionLogs](logs, r.logs),
 	}
+	if r.bus != nil && r.nodes == nil { // a replica of muster serve must fit in 200 subscriptions
+		return ops
+	}
+	return append(ops, runtime.NewOp[wire.FunctionGrants, wire.DeploymentChange](grant, r.grant))
 }
 
 func (r *registry) checkHosting(function string) error {

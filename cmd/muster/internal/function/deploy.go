@@ -101,9 +101,8 @@ func (c deploy) deploy(ctx context.Context, std cli.Streams, source *module.Sour
 		return err
 	}
 	defer client.Close()
-	// This fails before the upload if no node hosts functions.
-	if err := client.Request(ctx, n.subject("deployment"), nil, &wire.Deployment{}); err != nil && !caller.HasCode(err, wire.RecordNotFound) {
-		return plain(err)
+	if err := n.checkHosting(ctx, client); err != nil {
+		return err
 	}
 	named := filepath.Join(filepath.Dir(file.Path), def.Name) // for the progress bar and muster file list
 	if err := os.Rename(file.Path, named); err != nil {
@@ -115,6 +114,14 @@ func (c deploy) deploy(ctx context.Context, std cli.Streams, source *module.Sour
 		return err
 	}
 	return n.change(ctx, std, client, "deploy", wire.DeployFunction{SHA256: file.SHA256})
+}
+
+// checkHosting fails with the reason if no node hosts functions.
+func (n Named) checkHosting(ctx context.Context, client *caller.Client) error {
+	if err := client.Request(ctx, n.subject("deployment"), nil, &wire.Deployment{}); err != nil && !caller.HasCode(err, wire.RecordNotFound) {
+		return plain(err)
+	}
+	return nil
 }
 
 // plain returns err with only the message of an error reply.

@@ -42,6 +42,8 @@ func (c grant) Run(ctx context.Context, std cli.Streams) error {
 	defer client.Close()
 	if err := client.ConnectAsAdmin("muster function grant"); err != nil {
 		return err
+	} else if err := c.checkHosting(ctx, client); err != nil {
+		return err
 	}
 	var change wire.DeploymentChange
 	if err := client.Request(ctx, c.subject("grant"), grants, &change); err != nil {
