@@ -57,6 +57,9 @@ func open(root *jsonschema.Schema) {
 	})
 }
 
+// MaxPatternSize is the largest [PatternSize] of a schema that a node compiles for a function.
+const MaxPatternSize = 3000
+
 // PatternSize estimates the instructions of all patterns in s without compiling them. Their memory, and their
 // time for each byte of a value, grow with it, and a short pattern can have millions.
 func PatternSize(s *jsonschema.Schema) (total int) {

@@ -30,8 +30,7 @@ type object = map[string]jsontext.Value
 const (
 	maxDescription      = custom.MaxDefinition / 2
 	maxDescriptionDepth = 48
-	// The patterns of one schema, and of all; see [schema.PatternSize].
-	maxPatterns, maxAllPatterns = 3000, 30_000
+	maxAllPatterns      = 10 * schema.MaxPatternSize // in all schemas together
 )
 
 // guest holds what only the definition of a guest has.
@@ -127,7 +126,7 @@ func (g *guest) compile(f *Function, what string, text jsontext.Value, isOpen bo
 	}
 	switch {
 	case err != nil || text == nil:
-	case size > maxPatterns || size > 0 && g.patterns > maxAllPatterns:
+	case size > schema.MaxPatternSize || size > 0 && g.patterns > maxAllPatterns:
 		err = errors.New("the patterns are too large; use maxLength instead of large counts, or check the value in the handler")
 	case g.description.EnforcesSchemas:
 		rules = schema.FromPublished(s)

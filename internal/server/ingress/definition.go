@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/invopop/jsonschema"
 	"github.com/nats-io/nats.go"
 
 	"muster/internal/custom"
@@ -66,9 +67,18 @@ func newDefinition(function string, schemas []byte) (*definition, error) {
 	}
 	d := &definition{decoded, map[string]opDefinition{}}
 	for name, op := range d.Ops {
-		d.ops[name] = opDefinition{op, sync.OnceValue(func() *schema.Rules { return schema.FromPublished(op.Request) })}
+		d.ops[name] = opDefinition{op, sync.OnceValue(func() *schema.Rules { return rulesOf(op.Request) })}
 	}
 	return d, nil
+}
+
+// rulesOf checks only the types of a request whose patterns would cost the node too much. The function
+// still checks the rest.
+func rulesOf(request *jsonschema.Schema) *schema.Rules {
+	if schema.PatternSize(request) > schema.MaxPatternSize {
+		return schema.TypesOf(request)
+	}
+	return schema.FromPublished(request)
 }
 
 // readDefinition reads the schemas that the registry has stored.

@@ -110,6 +110,21 @@ func TestDefinitions_AreNotTrusted(t *testing.T) {
 	})
 }
 
+func TestDefinitions_LeaveLargePatternsToTheFunction(t *testing.T) {
+	for pattern, isChecked := range map[string]bool{"^a{1000}$": true, "^(abcd){1000}$": false} {
+		d, err := newDefinition("shop", []byte(`{"function":"shop","ops":{"a":{"reply":{},
+			"request":{"type":"object","properties":{"code":{"type":"string","pattern":"`+pattern+`"}}}}}}`))
+		must(t, err)
+		rules := d.ops["a"].rules()
+		if err := checkBody([]byte(`{"code":"x"}`), rules); (err != nil) != isChecked {
+			t.Errorf("a mismatch with %s: %v", pattern, err)
+		}
+		if checkBody([]byte(`{"code":1}`), rules) == nil {
+			t.Errorf("the type is not checked beside %s", pattern)
+		}
+	}
+}
+
 func TestOpenAPI_DescribesWhatTheCallerMayUse(t *testing.T) {
 	for _, hasTokens := range []bool{false, true} {
 		t.Run(map[bool]string{false: "local", true: "token"}[hasTokens], func(t *testing.T) {
