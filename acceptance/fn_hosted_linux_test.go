@@ -155,6 +155,11 @@ func TestHosted_DeploymentsAndRogueGuestsLoseNoRequest(t *testing.T) {
 	}
 	checkFetches(c, nc, operator)
 	t.Logf("%d requests were each answered and counted once", stop())
+
+	mustRequest(t, admin, "muster.registry.report.wild", `{"replica":"own","version":"0.0.0"}`)
+	if p := c.run("function", "remove", "wild", "--context", operator); p.exitCode != 0 || !strings.Contains(p.err.String(), "run outside the nodes") {
+		t.Errorf("a removal beside another replica: exit %d: %s", p.exitCode, p.err)
+	}
 }
 
 // checkRogues makes two guests misbehave in every way at once, while a built-in function is called.

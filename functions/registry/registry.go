@@ -8,8 +8,9 @@
 //   - A custom function reads the events that it reacts to from the registry.
 //   - A replica that has many timers to load gets their due times from the registry.
 //
-// The registry stores the versions and grants of the functions that nodes host. It also shows each function's status, history and timers. For operators, it lists, shows,
-// replays and discards the dead letters of all functions.
+// The registry stores the versions and grants of the functions that nodes host. It also shows each
+// function's status, history and timers. For operators, it lists, shows, replays and discards
+// the dead letters of all functions.
 //
 // While no replica of the registry runs, custom functions keep serving requests, but their reactions
 // wait, their timers load slowly, and a new function cannot start.

@@ -148,9 +148,8 @@ func (f *function) reconcile(ctx context.Context, r *deployment.Record) (p progr
 		if i != live && i != candidate && (isReplaced || !i.isActive()) {
 			i.retire()
 		}
-		if i != live && deployment.Lack(f.name, wire.FunctionGrants{Sends: i.access.Sends, Events: i.access.Events, Subjects: i.access.Sources}, r.Grants) != "" && !i.isOutgrown { // even if its successor never starts
-			i.isOutgrown = true
-			time.AfterFunc(withdrawWithin, i.retire)
+		if i != live && i.exceeds(r.Grants) { // even if its successor never starts
+			i.retireSoon()
 		}
 		// A removal waits for all work, because it deletes the function's consumers.
 		if i.isRetired() && (i.takesRequests() || !r.IsDeployed()) {

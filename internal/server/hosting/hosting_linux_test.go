@@ -270,11 +270,15 @@ func TestALostModuleShowsInStatusAndKeepsNoWithdrawnGrant(t *testing.T) {
 	w := newWorld(t, 300*time.Millisecond)
 	w.call("registry.grant.f", `{"sends":["other.add"]}`)
 	w.mustDeploy("f", counter)
-	w.call("file.remove."+w.await("f", isIdle).Versions[0].SHA256, `{"force":true}`)
+	digest := w.await("f", isIdle).Versions[0].SHA256
 	w.check(os.RemoveAll(w.Dir))
-	w.all()[0].snapshot()[0].pool.StopIdle()
-	natstest.Eventually(t, patience, "status shows why requests fail", func() bool {
-		_, _ = w.nc.Request("muster.f.add.k", nil, time.Second)
+	if status := w.call("registry.status.f", ""); !strings.Contains(status, "has lost its copy of the module") {
+		t.Errorf("without a copy: %s", status)
+	}
+	w.await("f", func(n wire.FunctionNode) bool { return len(n.Problems) == 0 })
+	w.call("file.remove."+digest, `{"force":true}`)
+	w.check(os.RemoveAll(w.Dir))
+	natstest.Eventually(t, patience, "status shows that requests would fail", func() bool {
 		return strings.Contains(w.call("registry.status.f", ""), "its module is not stored any more")
 	})
 	w.call("registry.grant.f", "{}")

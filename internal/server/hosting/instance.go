@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"muster/internal/custom"
+	"muster/internal/deployment"
 	"muster/internal/fn/child"
 	"muster/internal/fn/core"
 	"muster/internal/fn/fetch"
@@ -30,7 +31,7 @@ type instance struct {
 
 	retired    <-chan struct{}
 	retire     context.CancelFunc
-	isOutgrown bool                   // it has a grant that was withdrawn; only the function's run uses this field
+	retireSoon func()                 // retires the instance withdrawWithin after the first call
 	step       atomic.Pointer[string] // of loading
 
 	// These fields are set before loaded is closed.
@@ -45,6 +46,9 @@ type instance struct {
 	hasBeenReady atomic.Bool
 	demand       demand
 
+	isFetching   atomic.Bool            // checkModule is replacing a lost copy
+	fetchFailure atomic.Pointer[string] // why it last failed to; nil if it did not
+
 	faultsMu sync.Mutex
 	faults   []fault
 }
@@ -57,6 +61,7 @@ func startInstance(ctx context.Context, f *function, v wire.FunctionVersion, acc
 		close(i.activated)
 		return time.Now()
 	})
+	i.retireSoon = sync.OnceFunc(func() { time.AfterFunc(withdrawWithin, i.retire) })
 	i.step.Store(new("waiting for its turn"))
 	i.pool = child.New(child.Config{
 		Sandboxed: true, Fault: i.noteFault, Log: func() io.Writer { return &lineWriter{log: &f.log, version: v.Number} },
@@ -84,6 +89,12 @@ func isClosed(c <-chan struct{}) bool {
 func (i *instance) isLoaded() bool  { return isClosed(i.loaded) }
 func (i *instance) isActive() bool  { return isClosed(i.activated) }
 func (i *instance) isRetired() bool { return isClosed(i.retired) }
+
+// exceeds reports whether the instance's NATS user has a grant that is not among grants.
+func (i *instance) exceeds(grants wire.FunctionGrants) bool {
+	has := wire.FunctionGrants{Sends: i.access.Sends, Events: i.access.Events, Subjects: i.access.Sources}
+	return deployment.Lack(i.name, has, grants) != ""
+}
 
 func (i *instance) run(ctx context.Context, isCandidate bool) {
 	defer func() {
@@ -192,6 +203,9 @@ func (i *instance) problems(now time.Time) (all []string) {
 			}
 			all = append(all, fmt.Sprintf("%s (%s at %s)", f.text, times, f.last.UTC().Format(time.RFC3339)))
 		}
+	}
+	if problem := i.checkModule(); problem != "" {
+		all = append(all, problem)
 	}
 	return append(all, i.demand.problems()...)
 }

@@ -44,6 +44,28 @@ func (h *Host) fetchModule(ctx context.Context, digest string, verify bool) (pat
 	return "", wire.Errorf(wire.Unavailable, "node %s cannot copy the module: %v", h.Name(), err)
 }
 
+// checkModule returns a problem if the node has lost its copy of the module, and then starts to replace it.
+// An idle instance starts no process, so it would otherwise look healthy until its next request.
+func (i *instance) checkModule() (problem string) {
+	if _, err := os.Stat(filepath.Join(i.host.Dir, i.version.SHA256)); err == nil {
+		return ""
+	}
+	if i.isFetching.CompareAndSwap(false, true) {
+		go func() {
+			defer i.isFetching.Store(false)
+			var failure *string
+			if _, err := i.host.fetchModule(context.Background(), i.version.SHA256, false); err != nil {
+				failure = new(messageOf(err))
+			}
+			i.fetchFailure.Store(failure)
+		}()
+	}
+	if failure := i.fetchFailure.Load(); failure != nil {
+		return *failure
+	}
+	return "the node has lost its copy of the module, and is fetching it again"
+}
+
 func (h *Host) download(ctx context.Context, digest, path string) error {
 	if err := os.MkdirAll(h.Dir, 0o700); err != nil {
 		return err

@@ -52,10 +52,7 @@ func (n Named) change(ctx context.Context, std cli.Streams, client *caller.Clien
 	if err != nil {
 		return err
 	}
-	var status wire.FunctionStatus
-	if client.Request(ctx, n.subject("status"), nil, &status) == nil && slices.ContainsFunc(status.Versions, isExternal) {
-		fmt.Fprintf(std.Err, "warning: replicas of %s also run outside the nodes, and answer some of its requests; stop them\n", n.Function)
-	}
+	n.warnOfExternalReplicas(ctx, std, client)
 	if !n.Output.UseTable(std.Out) {
 		return printJSON(std, deployed{n.Function, d.Live, change.Changed, d.Nodes})
 	}
@@ -177,4 +174,12 @@ func describeNode(node wire.FunctionNode) (text string) {
 		text += "; " + node.Step
 	}
 	return text
+}
+
+// warnOfExternalReplicas warns of replicas that neither a deployment nor a removal stops.
+func (n Named) warnOfExternalReplicas(ctx context.Context, std cli.Streams, client *caller.Client) {
+	var status wire.FunctionStatus
+	if client.Request(ctx, n.subject("status"), nil, &status) == nil && slices.ContainsFunc(status.Versions, isExternal) {
+		fmt.Fprintf(std.Err, "warning: replicas of %s run outside the nodes, and still answer requests; stop them\n", n.Function)
+	}
 }

@@ -45,7 +45,9 @@ func (c remove) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer client.Close()
 	if !c.Data {
-		_, err = ask(ctx, std, c.Named, client, "remove", struct{}{}, generic[wire.Unregistered])
+		if _, err = ask(ctx, std, c.Named, client, "remove", struct{}{}, generic[wire.Unregistered]); err == nil {
+			c.warnOfExternalReplicas(ctx, std, client)
+		}
 		return client.AdviseRetry(err)
 	}
 	if !c.Yes && !std.Attended() {
