@@ -65,8 +65,8 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 	if n := received.totalCount("muster.event.hive.hot"); uint64(n) != rev { // the bucket holds nothing else
 		t.Errorf("%d events of %d revisions", n, rev)
 	}
-	if received.missingIDs > 0 { // the writers have stopped
-		t.Errorf("%d events lack the message id by which the server deduplicates", received.missingIDs)
+	if received.withIDs > 0 { // the writers have stopped
+		t.Errorf("%d events have a message id, with which the server can lose them", received.withIDs)
 	}
 	t.Logf("%d changes (%d failed) in %d revisions", changed.Load(), failed.Load(), rev)
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -14,15 +15,16 @@ import (
 
 // eventWatcher consumes the events stream and checks that each key's events have no gaps.
 type eventWatcher struct {
-	t          testing.TB
-	mu         sync.Mutex
-	last       map[string]string // revision of each key's last event
-	count      map[string]int
-	changes    map[string]int // number of requests that each key's events represent
-	repeated   map[string]int // number of duplicate events
-	missingIDs int            // events without the message id that the server deduplicates by
-	gaps       []string
-	markers    int
+	t         testing.TB
+	mu        sync.Mutex
+	last      map[string]string // revision of each key's last event
+	lastEvent map[string]jetstream.Msg
+	count     map[string]int
+	changes   map[string]int // number of requests that each key's events represent
+	repeated  map[string]int // number of duplicate events
+	withIDs   int            // events with a message id; see TestEventsSurviveTheReturnOfTheirLeader
+	gaps      []string
+	markers   int
 }
 
 func watchEvents(t testing.TB, url string) *eventWatcher {
@@ -31,7 +33,7 @@ func watchEvents(t testing.TB, url string) *eventWatcher {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := &eventWatcher{t: t, last: map[string]string{}, count: map[string]int{}, changes: map[string]int{}, repeated: map[string]int{}}
+	e := &eventWatcher{t: t, last: map[string]string{}, lastEvent: map[string]jetstream.Msg{}, count: map[string]int{}, changes: map[string]int{}, repeated: map[string]int{}}
 	c, err := js.OrderedConsumer(testContext(t), "MUSTER_EVENTS", jetstream.OrderedConsumerConfig{})
 	if err != nil {
 		t.Fatal(err)
@@ -49,8 +51,8 @@ func (e *eventWatcher) onEvent(m jetstream.Msg) {
 	defer e.mu.Unlock()
 	subject, h := m.Subject(), m.Headers()
 	e.count[subject]++
-	if id := h.Get("Nats-Msg-Id"); id == "" || h.Get("ce-id") != "" && id != h.Get("ce-id") {
-		e.missingIDs++
+	if h.Get("Nats-Msg-Id") != "" {
+		e.withIDs++
 	}
 	// The server sets the origin, which starts with the message's source stream and sequence.
 	var stream, revision string
@@ -70,9 +72,19 @@ func (e *eventWatcher) onEvent(m jetstream.Msg) {
 	if previous, known := h.Get("ce-previous"), e.last[subject]; previous == "" {
 		e.markers++
 	} else if known != "" && previous != known {
-		e.gaps = append(e.gaps, fmt.Sprintf("%s: revision %s follows %s, but the last event was %s", subject, revision, previous, known))
+		e.gaps = append(e.gaps, fmt.Sprintf("%s: revision %s follows %s, but the last event was %s; %s, and %s",
+			subject, revision, previous, known, describeEvent(e.lastEvent[subject]), describeEvent(m)))
 	}
-	e.last[subject] = revision
+	e.last[subject], e.lastEvent[subject] = revision, m
+}
+
+// describeEvent tells during which fault an event was written, and when it was copied.
+func describeEvent(m jetstream.Msg) string {
+	meta, err := m.Metadata()
+	if err != nil {
+		return err.Error()
+	}
+	return fmt.Sprintf("event %d was written at %s and copied at %s", meta.Sequence.Stream, m.Headers().Get("ce-time"), meta.Timestamp.UTC().Format(time.RFC3339Nano))
 }
 
 // waitRevision waits for the event of a revision, and fails the test if any event was skipped.

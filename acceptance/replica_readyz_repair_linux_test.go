@@ -73,7 +73,6 @@ func TestReadyz_NamesTheRepairCommand(t *testing.T) {
 			c.Discard, c.AllowDirect, c.MaxAge, c.DenyDelete, c.Subjects = jetstream.DiscardOld, true, time.Hour, true, append(c.Subjects, "more")
 		})},
 		{name: "triggers without acks", stream: "MUSTER_TRIGGERS", damage: edit(func(c *jetstream.StreamConfig) { c.NoAck = true })},
-		{name: "events known for a second", stream: "MUSTER_EVENTS", damage: edit(func(c *jetstream.StreamConfig) { c.Duplicates = time.Second })},
 		{name: "no purge", stream: "KV_muster_wanted", recreate: true, damage: edit(func(c *jetstream.StreamConfig) { c.AllowRollup, c.DenyPurge = false, true })},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -189,9 +189,6 @@ func (w *clusterFaultTest) check() {
 
 // checkEvents reads the whole events stream. Every revision must have one event, in order, and
 // every trigger must have been applied once.
-//
-// When the leader of the events stream dies or freezes, nats-server (2.15.2) may source recent
-// messages a second time. It must drop them as duplicates by their message ids.
 func (w *clusterFaultTest) checkEvents() {
 	t, b := w.t, newTriggerClient(w.t, w.url)
 	natstest.Eventually(t, recoveryLimit, "all triggers are done", func() bool { return b.pending() == 0 })
@@ -213,8 +210,8 @@ func (w *clusterFaultTest) checkEvents() {
 	for subject, n := range events.repeated { // all writers have stopped
 		t.Errorf("%d events of %s are duplicates", n, subject)
 	}
-	if events.missingIDs > 0 {
-		t.Errorf("%d events without a message id", events.missingIDs)
+	if events.withIDs > 0 {
+		t.Errorf("%d events have a message id, with which the server can lose them", events.withIDs)
 	}
 	events.mu.Unlock()
 	last := kv.lastMessage("probe").Sequence

@@ -159,8 +159,8 @@ func unfinishedBatch(t *testing.T, r *rawBucket, key string) {
 	}
 }
 
-// On a cluster, revisions have a message id. Resending a batch within the deduplication window
-// fails with a distinct error code.
+// Resending a batch with a message id within the deduplication window fails
+// with a distinct error code.
 func batchTwice(t *testing.T, r *rawBucket, key string) {
 	send := func() (uint64, *jetstream.APIError) {
 		return r.batch(t, r.idempotencyRecord(key), r.message(key, "1", append(expecting(0), jetstream.MsgIDHeader, "id-"+key)...))

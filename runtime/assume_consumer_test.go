@@ -22,7 +22,6 @@ var consumerAssumptions = map[string]assumption{
 	"ConsumerDeliversWithoutGaps":               withoutGaps,
 	"HeartbeatHasAStatus":                       heartbeat,
 	"ConsumerExpiresWithoutASubscriber":         consumerExpires,
-	"SourcedIdIsStoredOnce":                     sourcedOnce,
 }
 
 // push creates a push consumer configured like Muster's and subscribes to its messages.
@@ -140,47 +139,6 @@ func consumerExpires(t *testing.T, r *rawBucket, key string) {
 		_, err := r.stream.Consumer(ctx, info.Name)
 		return errors.Is(err, jetstream.ErrConsumerNotFound)
 	})
-}
-
-// A stream with sources skips messages whose message id it already has, and continues after them.
-func sourcedOnce(t *testing.T, r *rawBucket, _ string) {
-	create := func(c jetstream.StreamConfig) jetstream.Stream {
-		c.Replicas, c.Storage = r.copies, jetstream.MemoryStorage
-		s, err := r.js.CreateStream(within(t), c)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	}
-	var sources []*jetstream.StreamSource
-	for _, name := range []string{"once-a", "once-b"} {
-		create(jetstream.StreamConfig{Name: name, Subjects: []string{name}, Duplicates: 100 * time.Millisecond})
-		sources = append(sources, &jetstream.StreamSource{Name: name})
-		for _, id := range []string{"1", "2", name} {
-			m := &nats.Msg{Subject: name, Header: nats.Header{jetstream.MsgIDHeader: {id}}}
-			if _, err := r.js.PublishMsg(within(t), m); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	all := create(jetstream.StreamConfig{Name: "once", Sources: sources, Duplicates: time.Minute})
-	natstest.Eventually(t, limit, "both sources are copied completely", func() bool {
-		info, err := all.Info(within(t))
-		if err != nil {
-			t.Fatal(err)
-		}
-		ends := 0
-		for seq := info.State.FirstSeq; seq <= info.State.LastSeq; seq++ {
-			if m, err := all.GetMsg(within(t), seq); err == nil && m.Header.Get(jetstream.MsgIDHeader) == m.Subject {
-				ends++
-			}
-		}
-		return ends == 2
-	})
-	info, err := all.Info(within(t))
-	if err != nil || info.State.Msgs != 4 {
-		t.Errorf("%d messages, %v; there are 4 ids", info.State.Msgs, err)
-	}
 }
 
 // Deleting a stream deletes its consumers without notifying their subscribers.

@@ -10,7 +10,7 @@ import (
 	"muster/wire"
 )
 
-// This file keeps a reader's cursor valid when its stream is recreated, restored or truncated.
+// This file keeps a reader's cursor valid when its stream is recreated, restored or truncated, or repeats events.
 
 // clockSkew is how far a writer's clock may be ahead of the NATS server's.
 const clockSkew = time.Minute
@@ -37,8 +37,8 @@ func resume(c custom.Cursor, stream *runtime.StreamInfo, atCursor wire.Revision)
 	return page
 }
 
-// skipSeen moves c past the leading events that its reader got before the cursor was reset, and
-// returns the others. bucketCreated is needed only while c is refilling.
+// skipSeen moves c past the leading events that its reader already has, and returns the others up to the
+// next one that may be a repeat. bucketCreated is needed only while c is refilling.
 func skipSeen(c custom.Cursor, events []wire.Revision, bucketCreated time.Time) (custom.Cursor, []wire.Revision) {
 	// A recreated bucket reuses revisions, so a seen event must also have been written long enough ago.
 	writtenBy := c.Time.Add(clockSkew)
@@ -48,11 +48,20 @@ func skipSeen(c custom.Cursor, events []wire.Revision, bucketCreated time.Time) 
 	for ; len(events) > 0; events = events[1:] {
 		m := events[0]
 		written, _ := time.Parse(time.RFC3339Nano, m.First(wire.HeaderCETime)) // zero for a write by hand
-		wasSeen := c.Rewound && !m.Time.After(c.Stored) || c.Refilling && sourceRevision(m) <= c.Revision && written.Before(writtenBy)
+		isOld := sourceRevision(m) <= c.Revision
+		wasSeen := c.Rewound && !m.Time.After(c.Stored) || c.Refilling && isOld && written.Before(writtenBy)
+		if !c.Rewound && !c.Refilling { // a write that reuses a revision is newer than the events before it
+			wasSeen = isOld && !written.IsZero() && written.Before(c.Stored)
+		}
 		if !wasSeen {
 			break
 		}
 		c.Seq, c.Stored = m.Revision, later(c.Stored, m.Time)
+	}
+	for i := 1; i < len(events); i++ {
+		if sourceRevision(events[i]) <= sourceRevision(events[i-1]) {
+			return c, events[:i]
+		}
 	}
 	return c, events
 }

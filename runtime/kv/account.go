@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 
@@ -19,10 +18,9 @@ import (
 // connection closes, one goroutine for each of them polls the server to check that it exists, is
 // usable and has the expected settings.
 type Account struct {
-	link             *link.Link
-	replicas         int         // JetStream replicas of the streams that this process creates
-	eventsReplicated atomic.Bool // the events stream has more than one replica, so its leader can change
-	capacity         capacity    // the server's storage limit
+	link     *link.Link
+	replicas int      // JetStream replicas of the streams that this process creates
+	capacity capacity // the server's storage limit
 
 	mu      sync.Mutex
 	buckets map[string]*Bucket

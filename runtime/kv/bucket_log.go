@@ -12,7 +12,6 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"github.com/nats-io/nuid"
 	"github.com/synadia-io/orbit.go/jetstreamext"
 
 	"muster/internal/written"
@@ -214,6 +213,9 @@ func (k *Bucket) parseAck(reply *nats.Msg, err error, subject string, size int, 
 }
 
 // message builds the compare-and-set message for an entry. It modifies e.Header.
+//
+// The message must have no Nats-Msg-Id. A leader of the events stream can remember the IDs of messages
+// that it failed to store. If it is elected again, it drops them as duplicates, and their events are lost.
 func (k *Bucket) message(e store.Entry) *nats.Msg {
 	h := nats.Header(e.Header) // owned by this write, and reused for its retries
 	if h == nil {
@@ -226,10 +228,6 @@ func (k *Bucket) message(e store.Entry) *nats.Msg {
 	if !e.Unconditional {
 		h[jetstream.ExpectedLastSubjSeqHeader] = []string{strconv.FormatUint(e.Follows, 10)}
 	}
-	// Set an ID if revisions become events, and the bucket or the events stream is replicated.
-	if k.spec.EventType != "" && (k.state.Load().replicas > 1 || k.account.eventsReplicated.Load()) {
-		setMsgID(h)
-	}
 	switch marker, _ := wire.MarkerOf(h); {
 	case e.TTL > 0:
 		h[jetstream.MsgTTLHeader] = []string{server.TTL(e.TTL)}
@@ -237,19 +235,6 @@ func (k *Bucket) message(e store.Entry) *nats.Msg {
 		h[jetstream.MsgTTLHeader] = []string{time.Second.String()}
 	}
 	return &nats.Msg{Subject: wire.KeySubject(k.spec.Name, e.Key), Header: h, Data: e.Value}
-}
-
-// setMsgID sets Nats-Msg-Id on a revision that becomes an event. It uses the CloudEvents ID if
-// there is one, generates an ID for a delete marker that has none, and leaves other revisions
-// alone. The bucket does not need the ID, but the events stream uses it to drop the revisions that
-// it copies a second time after a leader change. Unreplicated streams have no leader changes, so
-// Bucket.message omits the ID there, where it would cost a tenth of the write rate.
-func setMsgID(h nats.Header) {
-	if id := h[wire.HeaderCEID]; id != nil {
-		h[jetstream.MsgIDHeader] = id
-	} else if marker, _ := wire.MarkerOf(h); marker && h[jetstream.MsgIDHeader] == nil {
-		h[jetstream.MsgIDHeader] = []string{nuid.Next()}
-	}
 }
 
 // writeError classifies a failed write of size bytes that was sent to subject at start. It returns

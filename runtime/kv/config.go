@@ -20,8 +20,8 @@ import (
 const recordHistory = store.KeptRevisions
 
 // bucketDuplicates is the duplicate window of a bucket whose revisions become events. It is the
-// server's minimum, because each remembered message ID costs about 200 bytes and only the events
-// stream needs the IDs. In the bucket, the expected revision already rejects a repeated write.
+// server's minimum, because older releases write message IDs, and each remembered one costs about 200
+// bytes. The expected revision already rejects a repeated write.
 const bucketDuplicates = 100 * time.Millisecond
 
 // maxWatchers is the consumer limit of the built-in buckets, which hives and clients watch. It must be

@@ -17,12 +17,6 @@ func streamDifferences(want, have jetstream.StreamConfig) []difference {
 	have.MaxAge, have.AllowDirect, have.MaxMsgsPerSubject = want.MaxAge, want.AllowDirect, want.MaxMsgsPerSubject
 	have.AllowMsgTTL, have.AllowAtomicPublish, have.AllowRollup = want.AllowMsgTTL, want.AllowAtomicPublish, want.AllowRollup
 	d := differences(want, have)
-	if len(want.Sources) > 0 && have.Duplicates < want.Duplicates {
-		d = append(d, difference{
-			fmt.Sprintf("duplicate_window is %v, not %v: events may be duplicated", have.Duplicates, want.Duplicates),
-			fmt.Sprintf("--dupe-window=%v", want.Duplicates),
-		})
-	}
 	for _, w := range want.Sources {
 		if !hasSource(have.Sources, w) {
 			d = append(d, difference{text: fmt.Sprintf("it has no source that maps %s to %s", w.SubjectTransforms[0].Source, w.SubjectTransforms[0].Destination)})
@@ -109,14 +103,9 @@ func differences(want, have jetstream.StreamConfig) []difference {
 		denyDelete = ""
 	}
 	compare("deny_delete", want.DenyDelete, have.DenyDelete, denyDelete)
-	// bucketDuplicates is the minimal duplicate window, which Muster sets on some buckets to save
-	// memory. A longer window only wastes memory, so it is listed only if the stream needs fixing
-	// anyway.
-	if len(d) > 0 && want.Duplicates == bucketDuplicates && have.Duplicates > want.Duplicates {
-		compare("duplicate_window", want.Duplicates, have.Duplicates, fmt.Sprintf("--dupe-window=%v", want.Duplicates))
-	}
-	// The same goes for the consumer limit, which only large fleets reach; `muster status` warns
-	// before they do. The oldest servers cannot edit that limit, but have no default limit either.
+	// The consumer limit is listed only if the stream needs fixing anyway. Only large fleets reach it,
+	// and `muster status` warns before they do. The oldest servers cannot edit that limit, but have
+	// no default limit either.
 	if len(d) > 0 && want.MaxConsumers > 0 && have.MaxConsumers <= 0 && health.LimitsConsumers(have.Metadata[health.VersionKey]) {
 		compare("max_consumers", want.MaxConsumers, have.MaxConsumers, fmt.Sprintf("--max-consumers=%d", want.MaxConsumers))
 	}

@@ -160,9 +160,6 @@ func (s *Stream) poll(ctx context.Context, old *streamState) *streamState {
 	}
 	state.created, state.messages = info.Created, info.State.Msgs
 	state.clustered = info.Cluster != nil && len(info.Cluster.Replicas) > 0
-	if len(s.spec.Sources) > 0 {
-		s.account.eventsReplicated.Store(info.Config.Replicas > 1)
-	}
 	state.sources = s.tracker.AfterPoll(ctx, info)
 	return state
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // Needed is the oldest nats-server version that Muster supports: the first that accepts message ids
-// in atomic batches. Servers without atomic batches silently ignore the batch headers and store the
-// messages one by one.
+// in atomic batches, which older releases of Muster write. Servers without atomic batches silently
+// ignore the batch headers and store the messages one by one.
 const Needed = "2.12.1"
 
 // TooOld returns an error if version is older than [Needed], and nil otherwise. An empty version

@@ -9,7 +9,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"github.com/nats-io/nuid"
 
 	"muster/runtime/server"
 	"muster/runtime/store"
@@ -48,7 +47,7 @@ func (s *Source) blocksStream(r store.Revision) bool {
 // replace removes all revisions of a key and writes its last revision again without a rollup header.
 // changes is the number of revisions that the resulting event stands for.
 func (s *Source) replace(ctx context.Context, last store.Revision, changes int) error {
-	header := nats.Header{jetstream.MsgIDHeader: {nuid.Next()}}
+	header := nats.Header{}
 	for name, value := range last.Header {
 		if !strings.HasPrefix(name, "Nats-") { // drop Nats-* headers, or the server would act on them again
 			header[name] = value
@@ -61,7 +60,6 @@ func (s *Source) replace(ctx context.Context, last store.Revision, changes int) 
 		header[wire.HeaderCEChanges] = []string{strconv.Itoa(changes)}
 	}
 	rollup := maps.Clone(header)
-	rollup[jetstream.MsgIDHeader] = []string{nuid.Next()}
 	rollup[wire.HeaderRollup] = []string{wire.RollupSubject}
 	rollup[jetstream.MsgTTLHeader] = []string{rollupTTL.String()}
 	rollup[jetstream.ExpectedLastSubjSeqHeader] = []string{strconv.FormatUint(last.Revision, 10)}
