@@ -62,7 +62,7 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 	c.StreamLeader("KV_muster_wanted")
 	rev := wantedBucket(t, natstest.Connect(t, c.URL())).lastMessage("hot").Sequence
 	received.waitRevision("muster.event.hive.hot", rev)
-	if n := received.totalCount("muster.event.hive.hot"); uint64(n) != rev { // the bucket holds nothing else
+	if n := received.uniqueCount("muster.event.hive.hot"); uint64(n) != rev { // the bucket holds nothing else
 		t.Errorf("%d events of %d revisions", n, rev)
 	}
 	if received.withIDs > 0 { // the writers have stopped

@@ -44,9 +44,4 @@ func TestEventsSurviveTheReturnOfTheirLeader(t *testing.T) {
 	for i := 0; i < writers && !t.Failed(); i++ {
 		received.waitRevision(fmt.Sprint("muster.event.hive.h", i), bucket.lastMessage(fmt.Sprint("h", i)).Sequence)
 	}
-	received.mu.Lock()
-	defer received.mu.Unlock()
-	if len(received.repeated) > 0 {
-		t.Errorf("duplicate events: %v", received.repeated)
-	}
 }

@@ -13,12 +13,14 @@ import (
 	"muster/wire"
 )
 
-// eventWatcher consumes the events stream and checks that each key's events have no gaps.
+// eventWatcher consumes the events stream and checks that each key's events have no gaps. An
+// event out of order must be a repeat that a reader can skip by its id.
 type eventWatcher struct {
 	t         testing.TB
 	mu        sync.Mutex
 	last      map[string]string // revision of each key's last event
 	lastEvent map[string]jetstream.Msg
+	seen      map[[2]string]bool // the revision and id of each event
 	count     map[string]int
 	changes   map[string]int // number of requests that each key's events represent
 	repeated  map[string]int // number of duplicate events
@@ -33,7 +35,10 @@ func watchEvents(t testing.TB, url string) *eventWatcher {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := &eventWatcher{t: t, last: map[string]string{}, lastEvent: map[string]jetstream.Msg{}, count: map[string]int{}, changes: map[string]int{}, repeated: map[string]int{}}
+	e := &eventWatcher{
+		t: t, seen: map[[2]string]bool{}, last: map[string]string{}, lastEvent: map[string]jetstream.Msg{},
+		count: map[string]int{}, changes: map[string]int{}, repeated: map[string]int{},
+	}
 	c, err := js.OrderedConsumer(testContext(t), "MUSTER_EVENTS", jetstream.OrderedConsumerConfig{})
 	if err != nil {
 		t.Fatal(err)
@@ -61,9 +66,12 @@ func (e *eventWatcher) onEvent(m jetstream.Msg) {
 	}
 	now, _ := strconv.ParseUint(revision, 10, 64)
 	if before, _ := strconv.ParseUint(e.last[subject], 10, 64); now <= before && now > 0 {
-		e.repeated[subject]++
+		if e.repeated[subject]++; !e.seen[[2]string{revision, h.Get("ce-id")}] {
+			e.gaps = append(e.gaps, fmt.Sprintf("%s: revision %s follows %d, and is no repeat; %s", subject, revision, before, describeEvent(m)))
+		}
 		return
 	}
+	e.seen[[2]string{revision, h.Get("ce-id")}] = true
 	if n, err := strconv.Atoi(h.Get("ce-changes")); err == nil {
 		e.changes[subject] += n
 	} else {
@@ -118,12 +126,6 @@ func (e *eventWatcher) changeCount(subject string) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.changes[subject]
-}
-
-func (e *eventWatcher) totalCount(subject string) int {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.count[subject]
 }
 
 // A removal by Muster produces a CloudEvent that names its cause, in addition to NATS's marker.

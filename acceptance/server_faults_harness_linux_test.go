@@ -107,7 +107,7 @@ func (l *changeLoad) waitMore(t *testing.T, n int) {
 }
 
 // checkStored checks that each change is in its hive's declaration, and that the events of
-// declarations are in order, without repeats, and include each change. admin reads the events.
+// declarations are in order and include each change, once repeats are skipped by their id. admin reads the events.
 func checkStored(t *testing.T, admin *nats.Conn, changes []ackedChange) {
 	t.Helper()
 	views, missing := map[string]*wire.Declaration{}, map[uint64]bool{}
@@ -132,13 +132,17 @@ func checkStored(t *testing.T, admin *nats.Conn, changes []ackedChange) {
 		t.Fatal(err)
 	}
 	defer events.Stop()
+	seen := map[string]uint64{} // revisions by event id
 	for last := uint64(0); len(missing) > 0; {
 		m, err := events.Next(jetstream.NextMaxWait(clusterLimit))
 		if err != nil {
 			t.Fatalf("%d changes have no event: %v", len(missing), err)
 		}
 		revision, _ := strconv.ParseUint(strings.Fields(m.Headers().Get(wire.HeaderStreamSource))[1], 10, 64)
-		if revision <= last {
+		id := m.Headers().Get(wire.HeaderCEID)
+		if seen[id] == revision {
+			continue
+		} else if seen[id] = revision; revision <= last {
 			t.Fatalf("the event of revision %d follows that of %d", revision, last)
 		}
 		last = revision

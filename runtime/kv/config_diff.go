@@ -103,9 +103,14 @@ func differences(want, have jetstream.StreamConfig) []difference {
 		denyDelete = ""
 	}
 	compare("deny_delete", want.DenyDelete, have.DenyDelete, denyDelete)
-	// The consumer limit is listed only if the stream needs fixing anyway. Only large fleets reach it,
-	// and `muster status` warns before they do. The oldest servers cannot edit that limit, but have
-	// no default limit either.
+	// bucketDuplicates is the minimal duplicate window, which Muster sets on some buckets to save
+	// memory. A longer window only wastes memory, so it is listed only if the stream needs fixing
+	// anyway.
+	if len(d) > 0 && want.Duplicates == bucketDuplicates && have.Duplicates > want.Duplicates {
+		compare("duplicate_window", want.Duplicates, have.Duplicates, fmt.Sprintf("--dupe-window=%v", want.Duplicates))
+	}
+	// The same goes for the consumer limit, which only large fleets reach; `muster status` warns
+	// before they do. The oldest servers cannot edit that limit, but have no default limit either.
 	if len(d) > 0 && want.MaxConsumers > 0 && have.MaxConsumers <= 0 && health.LimitsConsumers(have.Metadata[health.VersionKey]) {
 		compare("max_consumers", want.MaxConsumers, have.MaxConsumers, fmt.Sprintf("--max-consumers=%d", want.MaxConsumers))
 	}
