@@ -169,8 +169,9 @@ func TestProxy_holdToClient(t *testing.T) {
 func TestProxy_cutLosesNoForwardedMessage(t *testing.T) {
 	FakeTime(t, func(t *testing.T) {
 		n := Start(t)
-		last, err := Connect(t, n.URL()).SubscribeSync("last")
-		if err != nil {
+		receiver := Connect(t, n.URL())
+		last, err := receiver.SubscribeSync("last")
+		if err := errors.Join(err, receiver.Flush()); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 100 {
