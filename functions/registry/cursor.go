@@ -37,8 +37,13 @@ func resume(c custom.Cursor, stream *runtime.StreamInfo, atCursor wire.Revision)
 	return page
 }
 
+// mayHaveSeen reports whether the events that follow c may begin with one that its reader already has.
+func mayHaveSeen(c custom.Cursor, events []wire.Revision) bool {
+	return c.Refilling || len(events) > 0 && sourceRevision(events[0]) <= c.Revision
+}
+
 // skipSeen moves c past the leading events that its reader already has, and returns the others up to the
-// next one that may be a repeat. bucketCreated is needed only while c is refilling.
+// next one that may be a repeat. bucketCreated is needed only if [mayHaveSeen] is true.
 func skipSeen(c custom.Cursor, events []wire.Revision, bucketCreated time.Time) (custom.Cursor, []wire.Revision) {
 	// A recreated bucket reuses revisions, so a seen event must also have been written long enough ago.
 	writtenBy := c.Time.Add(clockSkew)
@@ -50,8 +55,8 @@ func skipSeen(c custom.Cursor, events []wire.Revision, bucketCreated time.Time) 
 		written, _ := time.Parse(time.RFC3339Nano, m.First(wire.HeaderCETime)) // zero for a write by hand
 		isOld := sourceRevision(m) <= c.Revision
 		wasSeen := c.Rewound && !m.Time.After(c.Stored) || c.Refilling && isOld && written.Before(writtenBy)
-		if !c.Rewound && !c.Refilling { // a write that reuses a revision is newer than the events before it
-			wasSeen = isOld && !written.IsZero() && written.Before(c.Stored)
+		if !c.Rewound && !c.Refilling { // revisions are reused by a newer bucket, or by a newer write
+			wasSeen = isOld && bucketCreated.Before(c.Stored) && !written.IsZero() && written.Before(c.Stored)
 		}
 		if !wasSeen {
 			break

@@ -14,11 +14,14 @@ func TestSkipSeen_DeliversARepeatedEventOnce(t *testing.T) {
 	type write struct{ revision, second int }
 	start := time.Unix(1e9, 0)
 	for name, c := range map[string]struct {
-		copied []write
-		want   []uint64 // sequences in the events stream
+		copied  []write
+		created int      // the second at which the bucket was created
+		want    []uint64 // sequences in the events stream
 	}{
-		"a new leader copies again":    {[]write{{1, 1}, {2, 2}, {3, 3}, {2, 2}, {3, 3}, {4, 4}}, []uint64{1, 2, 3, 6}},
-		"the bucket reuses a revision": {[]write{{1, 1}, {2, 2}, {3, 3}, {1, 4}, {2, 5}}, []uint64{1, 2, 3, 4, 5}},
+		"a new leader copies again":    {[]write{{1, 1}, {2, 2}, {3, 3}, {2, 2}, {3, 3}, {4, 4}}, 0, []uint64{1, 2, 3, 6}},
+		"the bucket reuses a revision": {[]write{{1, 1}, {2, 2}, {3, 3}, {1, 4}, {2, 5}}, 0, []uint64{1, 2, 3, 4, 5}},
+		// Its new revision is written before the server copies it from the start.
+		"the bucket is restored": {[]write{{1, 1}, {2, 2}, {3, 3}, {1, 1}, {2, 4}}, 4, []uint64{1, 2, 3, 4, 5}},
 	} {
 		var stream []wire.Revision
 		for i, w := range c.copied {
@@ -31,7 +34,7 @@ func TestSkipSeen_DeliversARepeatedEventOnce(t *testing.T) {
 			var got []uint64
 			for cursor := (custom.Cursor{}); int(cursor.Seq) < len(stream); {
 				var events []wire.Revision
-				cursor, events = skipSeen(cursor, stream[cursor.Seq:min(int(cursor.Seq)+pageSize, len(stream))], time.Time{})
+				cursor, events = skipSeen(cursor, stream[cursor.Seq:min(int(cursor.Seq)+pageSize, len(stream))], start.Add(time.Duration(c.created)*time.Second))
 				for _, m := range events {
 					got, cursor = append(got, m.Revision), custom.Cursor{Seq: m.Revision, Stored: m.Time, Revision: sourceRevision(m)}
 				}

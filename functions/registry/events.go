@@ -67,12 +67,6 @@ func (r *registry) events(ctx context.Context, req *runtime.Request[custom.Event
 		}
 	}
 	page := resume(cursor, info, atCursor)
-	var records runtime.StreamInfo
-	if page.Cursor.Refilling {
-		if records, err = r.bucketInfo(ctx, bucket); err != nil {
-			return nil, err
-		}
-	}
 	next := func(ctx context.Context, after uint64) (wire.Revision, error) {
 		return account.Next(ctx, stream, wire.EventSubject(kind, "*"), after)
 	}
@@ -82,6 +76,12 @@ func (r *registry) events(ctx context.Context, req *runtime.Request[custom.Event
 	}
 	if page.More = len(messages) > 0; !page.More && !page.Cursor.Refilling {
 		page.Cursor.Time = now
+	}
+	var records runtime.StreamInfo
+	if mayHaveSeen(page.Cursor, messages) {
+		if records, err = r.bucketInfo(ctx, bucket); err != nil {
+			return nil, err
+		}
 	}
 	page.Cursor, messages = skipSeen(page.Cursor, messages, records.Created)
 	events, err := parallel.Map(ctx, messages, func(ctx context.Context, m wire.Revision) (custom.Event, error) {
