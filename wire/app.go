@@ -26,6 +26,12 @@ type AppApply struct {
 	Select  map[string]string `json:"select"` // the app runs on the hives that have all of these labels
 	Config  Config            `json:"config"`
 	Rollout AppRollout        `json:"rollout,omitzero"`
+	// Release is a command that runs once for each new config, on one hive, before its rollout.
+	Release []string `json:"release,omitzero" numbers:"as text" empty:"allowed"`
+	// Schedule, if set, has the config's command run on one hive at each tick, instead of on all hives all the time.
+	Schedule string `json:"schedule,omitzero"`
+	// MaxHives, if set, is the most hives that may start the app. Further selected hives are held back.
+	MaxHives *int `json:"max_hives,omitzero"`
 	// Owner names the set of files that defines the app. "" keeps the stored owner.
 	Owner string `json:"owner,omitzero"`
 	// Prune stops the agents on hives that only an earlier selector matches, once the selected hives
@@ -72,10 +78,12 @@ type AppPlan struct {
 	From *AppApply `json:"from" jsonschema:"nullable"`
 	// To is the resulting definition. Its config names the versions of secrets.
 	To         AppApply `json:"to"`
-	NewVersion bool     `json:"new_version"` // a rollout would start
-	Hives      int      `json:"hives"`       // the number of selected hives
-	Starts     int      `json:"starts"`      // how many of them do not run the agent yet
-	Replaces   int      `json:"replaces"`    // how many have a config that was set by hand, and would lose it
+	NewVersion bool     `json:"new_version"`        // a rollout would start
+	Releases   bool     `json:"releases,omitzero"`  // the release command would run first
+	HeldBack   int      `json:"held_back,omitzero"` // the number of further hives that [AppApply.MaxHives] holds back
+	Hives      int      `json:"hives"`              // the number of selected hives
+	Starts     int      `json:"starts"`             // how many of them do not run the agent yet
+	Replaces   int      `json:"replaces"`           // how many have a config that was set by hand, and would lose it
 	// Unselected counts the hives that run the app although the selector does not match them, and
 	// UnselectedHives names the first 100. [AppApply.Prune] stops their agents.
 	Unselected      int      `json:"unselected"`
@@ -110,6 +118,8 @@ const (
 	AppHiveUnsupported = "unsupported" // the hive's release lacks a feature that the config needs
 	AppHiveUnselected  = "unselected"  // the agent runs, but the selector does not match the hive
 	AppHiveDestroyed   = "destroyed"   // the agent is destroyed, and stays so
+	AppHiveHeldBack    = "held_back"   // the selector matches, but other hives use up [AppApply.MaxHives]
+	AppHiveDrained     = "drained"     // the selector matches, but the hive has a [Drain]
 )
 
 // AppLine summarizes an app.
@@ -151,6 +161,10 @@ type AppStatus struct {
 
 	// FormerSelects holds the earlier selectors whose hives keep running the app until a prune.
 	FormerSelects []map[string]string `json:"former_selects,omitempty"`
+
+	Schedule string    `json:"schedule,omitzero"` // of the good version
+	NextRun  time.Time `json:"next_run,omitzero"` // its next tick
+	Runs     []AppRun  `json:"runs,omitempty"`    // the last ten of each kind, newest first
 }
 
 // AppVersion describes one version of an app.

@@ -144,4 +144,5 @@ type HiveFound struct {
 	// LabelsUnreadable means that Labels is empty because the record cannot be decoded. Such a hive
 	// might match any selector, so every search lists it.
 	LabelsUnreadable bool `json:"labels_unreadable,omitzero"`
+	Drained          bool `json:"drained,omitzero"` // see [Drain]
 }

@@ -21,6 +21,9 @@ type LogQuery struct {
 	// ConfigHash limits Failed to the runs of one config. It is the [Config.Hash] of that config with
 	// sorted keys and no whitespace, as in [AppVersion].
 	ConfigHash string `json:"config_hash,omitzero"`
+	// Run requests the output of the run with this [AppRun.ID], instead of the agent's. Without Tail and
+	// After, it starts at the beginning. A reply then holds the next lines, and is empty at the end.
+	Run string `json:"run,omitzero"`
 }
 
 // Logs is the reply to declare.logs.

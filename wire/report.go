@@ -50,6 +50,11 @@ type Report struct {
 const (
 	FeatureCheckStrict  = "check.strict"  // the health check option "strict"
 	FeatureCheckTimeout = "check.timeout" // the health check option "timeout"
+	FeatureCheckTCP     = "check.tcp"     // the health check "tcp"
+	FeatureDirectories  = "directories"   // directories in "files"
+	FeatureTemplates    = "templates"     // templates in "files"
+	FeatureServiceEnv   = "env.service"   // services' addresses in "env"
+	FeatureRuns         = "runs"          // the hive answers a [RunRequest], and knows the configs of scheduled apps
 	FeatureFiles        = "files"         // the field "files"
 	FeatureSecrets      = "secrets"       // secrets in "env" and "files"
 	FeatureHiveAddress  = "hive-address"  // service.address without a host, as in ":8080"
@@ -99,6 +104,9 @@ type Observed struct {
 	// Notice describes an event that may have cost the agent data, such as a forced kill or a
 	// directory that was found empty. It does not put the agent out of sync.
 	Notice string `json:"notice,omitzero"`
+	// GoneAddress describes an address that the agent got at its start, and that its service no longer
+	// lists. It does not put the agent out of sync.
+	GoneAddress string `json:"gone_address,omitzero"`
 }
 
 // An agent that crashes CrashLimit times within CrashWindow needs attention, even while it is in sync.

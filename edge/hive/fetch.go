@@ -3,7 +3,6 @@ package hive
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"muster/edge/hive/internal/plan"
@@ -73,6 +72,11 @@ func (h *Hive) applyWithRunner(ctx context.Context, c plan.Change) error {
 	spec, _ := plan.ParseConfig(c.Config)
 	cache := h.runner.Assets(c.Agent)
 	starts := h.Config.Run && c.State == wire.Up && spec.Command != nil
+	if c.State == wire.Destroyed && h.runs != nil && wire.ValidName(c.Agent) {
+		if err := h.runs.Destroy(ctx, c.Agent); err != nil {
+			return err
+		}
+	}
 	if starts && c.HasRun {
 		h.runner.ExpectDir(c.Agent)
 	}
@@ -87,6 +91,11 @@ func (h *Hive) applyWithRunner(ctx context.Context, c plan.Change) error {
 		cache.VerifySecrets(ctx, spec, h.source)
 	default:
 		if err := cache.Stage(ctx, spec, spec, h.source); err != nil && !cache.Has(spec) {
+			return err
+		}
+	}
+	if starts && (c.Unhealthy || !h.runner.WouldKeep(c.Agent, c.Config)) {
+		if _, err := cache.Resolve(ctx, spec, h.source.Lookup); err != nil {
 			return err
 		}
 	}
@@ -113,6 +122,8 @@ func (h *Hive) pruneSecrets() {
 func (h *Hive) pruneSecretsOf(name string, keep ...agentconfig.Spec) {
 	if !h.Config.Run { // the plan does not know what a later hive process with --run needs
 		return
+	} else if h.runs.UsesAgentDir(name) { // the end of the run makes the prune due again
+		return
 	}
 	if err := h.runner.PruneSecrets(name, keep...); err != nil {
 		h.Log.Warn("cannot delete the agent's old secrets; will retry at its next change or the hive's next start", "agent", name, "cause", err)
@@ -125,6 +136,9 @@ func (h *Hive) serveLogs(ctx context.Context) {
 		if h.runner == nil {
 			return wire.Logs{}, wire.Invalid("hive", "hive %s keeps no logs, because it runs without --run; ask the program that runs its agents", h.Name)
 		}
-		return h.runner.Logs(subject[strings.LastIndexByte(subject, '.')+1:], q)
+		if q.Run != "" && h.runs != nil {
+			return h.runs.Logs(lastToken(subject), q)
+		}
+		return h.runner.Logs(lastToken(subject), q)
 	})
 }

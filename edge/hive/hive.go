@@ -28,6 +28,7 @@ import (
 
 	"muster/edge/hive/internal/assets"
 	"muster/edge/hive/internal/plan"
+	"muster/edge/hive/internal/runs"
 	"muster/edge/hive/runner"
 	"muster/runtime"
 	"muster/runtime/lease"
@@ -77,13 +78,17 @@ func Function(name string) runtime.Function {
 			// to read its previous report and detect another process with its name
 			{Bucket: wire.BucketReported, Key: name, Added: true},
 		},
-		// The hive registers its agents in service discovery, and fetches their files and secrets.
+		// The hive registers its agents in service discovery, and fetches their files, secrets and addresses.
 		Asks: []runtime.Ask{
 			{Function: wire.Resolve, Subject: wire.AnnounceSubject(name, "*", "*"), Added: true},
+			{Function: wire.Resolve, Subject: wire.Subject(wire.Resolve, "lookup", "*"), Added: true},
 			{Function: wire.File, Subject: wire.Subject(wire.File, "fetch", name, "*", "*"), Added: true},
 			{Function: wire.Secret, Subject: wire.Subject(wire.Secret, "fetch", name, "*", "*"), Added: true},
 		},
-		Hears: []spec.Subscription{{Subject: wire.HiveLogs(name, "*"), Replies: wire.HiveReply(name, "*")}},
+		Hears: []spec.Subscription{
+			{Subject: wire.HiveLogs(name, "*"), Replies: wire.HiveReply(name, "*")},
+			{Subject: wire.HiveRun(name, "*"), Replies: wire.HiveReply(name, "*")},
+		},
 	}
 }
 
@@ -97,11 +102,13 @@ func (c Config) now() time.Time {
 // Hive is an opened hive. Its fields are accessed only by the goroutine that calls [Hive.Run].
 type Hive struct {
 	Config
-	plan    *plan.Plan
-	store   *localStore      // nil without Config.Store
-	runner  *runner.Runner   // nil unless the hive runs agents as its own processes
-	adopted []runner.Adopted // agents left by an earlier hive process
-	reports reportState
+	plan     *plan.Plan
+	store    *localStore      // nil without Config.Store
+	runner   *runner.Runner   // nil unless the hive runs agents as its own processes
+	adopted  []runner.Adopted // agents left by an earlier hive process
+	runs     *runs.Runs       // nil without Config.Run
+	reports  reportState
+	services serviceWatch
 
 	address        string // Config.Address, or else the address learned from NATS or cached in the store
 	addressLearned bool   // address was taken from this process's NATS connection
@@ -124,6 +131,7 @@ func Open(c Config) (*Hive, error) {
 		Config: c, reports: reportState{lastOutcome: storedInFull}, events: make(chan func(), 64), checkResults: make(chan checkResult, plan.MaxConcurrentChecks),
 		cancelChange: map[string]context.CancelFunc{}, cancelCheck: map[string]context.CancelFunc{}, leases: map[string]*lease.Renewer{},
 		cancelFetch: map[string]context.CancelFunc{}, downloader: assets.NewDownloader(c.Bus),
+		services: serviceWatch{nextAt: c.now(), gone: map[string]map[string]goneAddress{}},
 	}
 	h.source = assets.NewSource(c.Name, c.Bus.Ask, h.downloader)
 	host, _ := os.Hostname()

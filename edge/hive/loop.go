@@ -30,6 +30,7 @@ type checkResult struct {
 // progress, waits for them and returns.
 func (h *Hive) Run(ctx context.Context) {
 	defer h.shutdown()
+	h.openRuns(ctx)
 	var exits <-chan string
 	if h.runner != nil {
 		exits = h.runner.Exits()
@@ -75,6 +76,7 @@ func (h *Hive) Run(ctx context.Context) {
 			h.startOffline()
 		case <-everySecond:
 			h.tick()
+			h.pollServices(ctx)
 		case <-wakeup.C:
 			replan = false
 		}
@@ -102,7 +104,9 @@ func (h *Hive) shutdown() {
 			h.tasks.Go(func() { _ = renewer.Deregister() }) // on failure the lease expires
 		}
 	}
-	h.tasks.Wait()
+	if h.tasks.Wait(); h.runs != nil {
+		h.runs.Close(h.Demo)
+	}
 	if h.collectNotices(); h.store != nil && h.plan.Unsaved() {
 		h.save()
 	}
@@ -248,6 +252,7 @@ func (h *Hive) runChange(ctx context.Context, a plan.Action, work func(context.C
 		problem := work(workCtx)
 		h.post(ctx, func() {
 			delete(h.cancelChange, a.Agent)
+			delete(h.services.gone, a.Agent) // a new process has new addresses
 			if problem != "" && (h.runner == nil || !h.plan.Cancelled(a.Agent)) {
 				h.Log.Warn("change failed; will retry", "agent", a.Agent, "state", a.State, "cause", problem)
 			}

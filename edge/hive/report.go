@@ -51,6 +51,7 @@ func (h *Hive) sendReportIfDue(ctx context.Context, now time.Time) time.Time {
 	}
 	h.reports.nextAt = time.Time{}
 	r := h.plan.StartReport(h.store.problem(), now)
+	h.services.describe(&r, now)
 	r.Version, r.Sled = h.Version, h.Sled
 	previous := h.reports.revision
 	h.tasks.Go(func() {

@@ -13,8 +13,8 @@ import (
 // Features returns all features of this release, as a hive lists them in [wire.Report.Features].
 func Features() []string {
 	return []string{
-		wire.FeatureCheckStrict, wire.FeatureCheckTimeout, wire.FeatureFiles, wire.FeatureHiveAddress,
-		wire.FeatureScalars, wire.FeatureSecrets, wire.FeatureServiceDrain, wire.FeatureStop,
+		wire.FeatureCheckStrict, wire.FeatureCheckTCP, wire.FeatureCheckTimeout, wire.FeatureDirectories, wire.FeatureServiceEnv, wire.FeatureFiles, wire.FeatureHiveAddress,
+		wire.FeatureRuns, wire.FeatureScalars, wire.FeatureSecrets, wire.FeatureServiceDrain, wire.FeatureStop, wire.FeatureTemplates,
 	}
 }
 
@@ -23,6 +23,7 @@ func Features() []string {
 func Describe(features []string) string {
 	return strings.NewReplacer(
 		wire.FeatureScalars, "unquoted numbers and booleans", wire.FeatureHiveAddress, "a service.address without a host",
+		wire.FeatureServiceEnv, "a service in env", wire.FeatureRuns, "a schedule",
 	).Replace(strings.Join(features, ", "))
 }
 

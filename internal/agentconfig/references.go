@@ -22,6 +22,8 @@ const (
 	// AppField identifies the version of an app that the config belongs to. Changing only this field
 	// restarts nothing.
 	AppField = "muster_app"
+	// ScheduleField holds the schedule of an app, so that each version has its own.
+	ScheduleField = "muster_schedule"
 )
 
 // Reference is an entry of "env" or "files" that refers to a secret, a stored file or a local file.
@@ -31,6 +33,8 @@ type Reference struct {
 	SHA256 string
 	Size   int64
 	From   *string
+
+	Directory bool // see [File.Directory]
 }
 
 // References returns the references of a config, sorted by field.
@@ -76,7 +80,7 @@ func rewriteEntry(section, name string, value jsontext.Value, edit func(*Referen
 	}
 	before := Reference{Field: section + "." + name, Secret: e.SecretRef}
 	if section == filesField {
-		before.SHA256, before.From = e.SHA256, e.From
+		before.SHA256, before.From, before.Directory = e.SHA256, e.From, e.Directory
 		if e.Size != nil {
 			before.Size = *e.Size
 		}
@@ -95,6 +99,9 @@ func rewriteEntry(section, name string, value jsontext.Value, edit func(*Referen
 	if after.SHA256 != before.SHA256 {
 		delete(entry, "from")
 		entry["sha256"], entry["size"] = encode(after.SHA256), encode(after.Size)
+	}
+	if after.Directory {
+		entry["directory"] = jsontext.Value("true")
 	}
 	return encode(entry)
 }
@@ -173,5 +180,7 @@ func encode[T object | string | int64](value T) jsontext.Value {
 	return text
 }
 
-// MayHaveAssets is like [MayRefer], but is also true for a config whose files are given as text.
-func MayHaveAssets(c wire.Config) bool { return MayRefer(c) || strings.Contains(string(c), `"text"`) }
+// MayHaveAssets is like [MayRefer], but is also true for a config with text, templates or services' addresses.
+func MayHaveAssets(c wire.Config) bool {
+	return MayRefer(c) || slices.ContainsFunc([]string{`"text"`, `"template"`, `"service"`}, func(s string) bool { return strings.Contains(string(c), s) })
+}

@@ -9,9 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/url"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -30,22 +32,30 @@ type Spec struct {
 	Service Service
 	Stop    Stop
 
-	Files      []File               // sorted by path
-	EnvSecrets map[string]SecretRef // the variables whose values are secrets; they are not in Env
+	Files       []File                // sorted by path
+	EnvSecrets  map[string]SecretRef  // the variables whose values are secrets; they are not in Env
+	EnvServices map[string]ServiceRef // likewise those whose values are addresses
+
+	// Schedule is the value of [ScheduleField]. If it is set, Command runs only when its app asks for that.
+	Schedule string
 
 	Unknown  []string // names of the top-level fields that the runner does not use, sorted
 	Features []string // optional features that a hive must support to run this config, sorted
 }
 
-// Check is an agent's health check. At most one of HTTP and Command is set.
+// Check is an agent's health check. At most one of HTTP, TCP and Command is set.
 type Check struct {
 	HTTP    string        // URL to probe
+	TCP     string        // "host:port" or ":port" to connect to
 	Command []string      // program and arguments to run
 	Timeout time.Duration // 0 for the default
 	// Strict makes a timeout or any non-zero exit code a failure. By default, timeouts and exit
 	// codes above 1 are inconclusive.
 	Strict bool
 }
+
+// IsSet reports whether the config has a check.
+func (c Check) IsSet() bool { return c.HTTP != "" || c.TCP != "" || c.Command != nil }
 
 // Service registers an agent as a backend in Muster's service discovery. The zero value registers
 // nothing.
@@ -96,7 +106,7 @@ func IsKnownField(name string, isObjectOrNull bool) bool {
 			return isObjectOrNull || !addedLater(name)
 		}
 	}
-	return name == AppField || name == RestartField
+	return name == AppField || name == RestartField || name == ScheduleField
 }
 
 // Parse extracts the runner's fields from a config. A config without a command starts no process.
@@ -111,6 +121,10 @@ func Parse(c wire.Config) (Spec, error) {
 	}
 	delete(fields, AppField)
 	delete(fields, RestartField)
+	if json.Unmarshal(fields[ScheduleField], &s.Schedule) == nil && s.Schedule != "" {
+		s.require(wire.FeatureRuns)
+		delete(fields, ScheduleField)
+	}
 	for _, f := range runnerFields {
 		if addedLater(f.name) && fields[f.name].Kind() != '{' && fields[f.name].Kind() != 'n' {
 			continue
@@ -178,36 +192,6 @@ func (s *Spec) parseCommand(value jsontext.Value) (err error) {
 	return err
 }
 
-func (s *Spec) parseEnv(value jsontext.Value) error {
-	invalid := &Error{"env", `must be an object whose values are strings without NUL, or {"secret":"NAME"}`}
-	var env object
-	if json.Unmarshal(value, &env) != nil {
-		return invalid
-	}
-	s.Env = make(map[string]string, len(env))
-	for _, name := range slices.Sorted(maps.Keys(env)) {
-		var text scalar
-		var secret SecretRef
-		switch {
-		case name == "" || strings.ContainsAny(name, "=\x00"):
-			return &Error{"env", `has a variable name that is empty or contains "=" or NUL`}
-		case env[name].Kind() != '{' && json.Unmarshal(env[name], &text) == nil:
-			s.Env[name] = s.scalarText(text)
-		case json.Unmarshal(env[name], &secret, json.RejectUnknownMembers(true)) != nil || secret.Name == "":
-			return invalid
-		default:
-			if err := s.requireSecret("env."+name, secret); err != nil {
-				return err
-			}
-			if s.EnvSecrets == nil {
-				s.EnvSecrets = map[string]SecretRef{}
-			}
-			s.EnvSecrets[name] = secret
-		}
-	}
-	return nil
-}
-
 func (s *Spec) parseDir(value jsontext.Value) error {
 	if json.Unmarshal(value, &s.Dir) != nil || s.Dir != "" && !path.IsAbs(s.Dir) {
 		return &Error{"dir", "must be an absolute path"}
@@ -218,13 +202,21 @@ func (s *Spec) parseDir(value jsontext.Value) error {
 func (s *Spec) parseCheck(value jsontext.Value) (err error) {
 	var c struct {
 		HTTP    string          `json:"http"`
+		TCP     string          `json:"tcp"`
 		Command *jsontext.Value `json:"command"`
 		Timeout *scalar         `json:"timeout"`
 		Strict  *bool           `json:"strict"`
 	}
-	if json.Unmarshal(value, &c, json.RejectUnknownMembers(true)) != nil || c.HTTP != "" && c.Command != nil ||
-		c.HTTP == "" && c.Command == nil && (c.Timeout != nil || c.Strict != nil) {
-		return &Error{"check", `must be {"http":"http://…"} or {"command":["…"]}, with optional "timeout":"2s" and "strict":true`}
+	err = json.Unmarshal(value, &c, json.RejectUnknownMembers(true))
+	if kinds := countSet(c.HTTP != "", c.TCP != "", c.Command != nil); err != nil || kinds > 1 || kinds == 0 && (c.Timeout != nil || c.Strict != nil) {
+		return &Error{"check", `must be {"http":"http://…"}, {"tcp":":5432"} or {"command":["…"]}, with optional "timeout":"2s" and "strict":true`}
+	}
+	if s.Check.TCP = c.TCP; c.TCP != "" {
+		s.require(wire.FeatureCheckTCP)
+		_, port, _ := net.SplitHostPort(c.TCP) // on an error, the port is ""
+		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+			return &Error{"check.tcp", `must be a port, as in ":5432", or a host and a port`}
+		}
 	}
 	if s.Check.HTTP = c.HTTP; c.HTTP != "" {
 		if u, err := url.Parse(c.HTTP); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
@@ -271,6 +263,10 @@ func (s *Spec) parseService(value jsontext.Value) (err error) {
 	}
 	s.Service = service
 	return nil
+}
+
+func countSet(flags ...bool) int {
+	return len(slices.DeleteFunc(flags, func(isSet bool) bool { return !isSet }))
 }
 
 // parseDuration parses a duration in the inclusive range from lower to upper.

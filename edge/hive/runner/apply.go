@@ -5,13 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"maps"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
+	"muster/edge/hive/internal/assets"
+	"muster/edge/hive/internal/lines"
 	"muster/edge/internal/process"
 	"muster/wire"
 )
@@ -43,6 +42,7 @@ func (r *Runner) Apply(ctx context.Context, o Request) error {
 		return configErr
 	}
 	a.program.Store(&p)
+	a.isUp = o.State == wire.Up
 	if current := a.current.Load(); current != nil && !current.stopping.Load() && !current.Leader.Gone() {
 		sameConfig := configErr == nil && r.recognize(a, p) // the running process was started from config p
 		switch {
@@ -64,6 +64,8 @@ func (r *Runner) Apply(ctx context.Context, o Request) error {
 	switch {
 	case o.State == wire.Destroyed:
 		return r.destroy(a)
+	case o.State == wire.Up && p.Schedule != "": // its app starts each run
+		return os.MkdirAll(r.workDir(a.name), 0o700)
 	case o.State == wire.Up && p.Command != nil:
 		if err := r.start(a, p, o.Revision); err != nil {
 			return fmt.Errorf("cannot start: %w", err)
@@ -81,38 +83,13 @@ func (r *Runner) saveState(a *agent, revision uint64) {
 	}
 }
 
-// dirAndEnv returns the working directory and environment for an agent's program, which its
-// health-check command also uses.
-func (r *Runner) dirAndEnv(name string, p program) (dir string, env []string, err error) {
-	secrets, err := r.Assets(name).Env(p.Spec)
-	if err != nil {
-		return "", nil, err
-	}
-	maps.Copy(secrets, p.Env)
-	p.Env = secrets
-	dir = cmp.Or(p.Dir, r.workDir(name))
-	extra := []string{"PWD=" + dir, "MUSTER_HIVE=" + r.Hive, "MUSTER_AGENT=" + name}
-	if host := r.address(); host != "" {
-		extra = append(extra, addressVar+"="+host)
-	}
-	return dir, p.environment(os.Environ(), extra...), nil
-}
-
 // start starts a new run of the agent. spawn creates the process, but lets it execute the program
 // only after the callback has written the state file, so that a later hive process can find every
 // running agent.
 func (r *Runner) start(a *agent, p program, revision uint64) error {
-	if err := os.MkdirAll(r.workDir(a.name), 0o700); err != nil {
-		return err
-	}
 	address := addressHash(r.address()) // first, so that a concurrent change of the address is noticed
-	dir, env, err := r.dirAndEnv(a.name, p)
-	if err == nil {
-		var notice string
-		if notice, err = r.Assets(a.name).Install(p.Spec); notice != "" {
-			r.notify(a.name, notice)
-		}
-	}
+	r.Assets(a.name).HoldAddresses(p.Spec)
+	dir, env, err := r.install(a.name, p.Spec, r.Assets(a.name), r.Assets(a.name).Env)
 	if err != nil {
 		return err
 	}
@@ -170,7 +147,7 @@ func (r *Runner) supervise(a *agent, current *run) {
 		}
 		output, ran := a.output.runTail(current.startedAt), time.Since(current.startedAt)
 		failedToStart := ran < shortRun && len(output) < maxTailBytes && process.Failed(reason)
-		if quote := quoteOutput(r.Assets(a.name).Redact(output), failedToStart); quote != "" {
+		if quote := lines.Quote(r.Assets(a.name).Redact(output), failedToStart); quote != "" {
 			reason += ": " + quote
 		}
 		current.exited.Store(true)
@@ -191,18 +168,7 @@ func (r *Runner) supervise(a *agent, current *run) {
 // after a crash, its revision shows that any remaining files belong to this agent, and not to a
 // later agent of the same name.
 func (r *Runner) destroy(a *agent) error {
-	dir := r.workDir(a.name)
-	err := os.RemoveAll(dir)
-	if errors.Is(err, fs.ErrPermission) { // the agent created read-only directories, as caches do
-		_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-			if err == nil && d.IsDir() {
-				_ = os.Chmod(path, 0o700)
-			}
-			return nil
-		})
-		err = os.RemoveAll(dir)
-	}
-	if err = errors.Join(err, a.output.remove(), r.Assets(a.name).Remove()); err != nil {
+	if err := errors.Join(assets.RemoveAll(r.workDir(a.name)), a.output.remove(), r.Assets(a.name).Remove()); err != nil {
 		return err
 	}
 	a.saved = savedState{}

@@ -1,13 +1,19 @@
 package runner
 
 import (
+	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 
+	"muster/edge/hive/internal/assets"
 	"muster/edge/internal/process"
+	"muster/internal/agentconfig"
 )
 
 // addressVar is the environment variable that gives agents the address of their host. The hive sets
@@ -25,24 +31,98 @@ var unitVariables = []string{
 	"INVOCATION_ID", "JOURNAL_STREAM", "LOG_NAMESPACE", "MEMORY_PRESSURE_WATCH", "MEMORY_PRESSURE_WRITE",
 }
 
-// environment returns the environment of the agent whose parsed config is p, sorted by name.
-// Variables in added override those in inherited; NATS_* and unitVariables are dropped from both.
-// The config's "env" overrides the result. process.AgentMarkVar, which identifies the agent's
-// processes, is always removed, so that only the code that starts the process can set it.
-func (p program) environment(inherited []string, added ...string) []string {
-	all := map[string]string{}
-	for _, v := range slices.Concat(inherited, added) {
+// resolver returns the variables of a config whose values are secrets or addresses.
+type resolver func(agentconfig.Spec) (map[string]string, error)
+
+// variables returns the working directory and the environment of a config. The config's "env" overrides
+// Muster's variables, which override those of the hive's process. process.AgentMarkVar is always removed,
+// so that only the code that starts an agent can set it.
+func (r *Runner) variables(name string, spec agentconfig.Spec, workDir string, resolve resolver) (dir string, all map[string]string, err error) {
+	resolved, err := resolve(spec)
+	if err != nil {
+		return "", nil, err
+	}
+	dir, all = cmp.Or(spec.Dir, workDir), map[string]string{}
+	for _, v := range os.Environ() {
 		if name, value, _ := strings.Cut(v, "="); !strings.HasPrefix(name, "NATS_") && !slices.Contains(unitVariables, name) {
 			all[name] = value
 		}
 	}
-	maps.Copy(all, p.Env)
+	all["PWD"], all["MUSTER_HIVE"], all["MUSTER_AGENT"] = dir, r.Hive, name
+	if host := r.address(); host != "" {
+		all[addressVar] = host
+	}
+	maps.Copy(all, resolved)
+	maps.Copy(all, spec.Env)
 	delete(all, process.AgentMarkVar)
-	env := make([]string, 0, len(all)+1)
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		env = append(env, name+"="+all[name])
+	return dir, all, nil
+}
+
+// environment formats variables, sorted by name.
+func environment(variables map[string]string) []string {
+	env := make([]string, 0, len(variables)+1)
+	for _, name := range slices.Sorted(maps.Keys(variables)) {
+		env = append(env, name+"="+variables[name])
 	}
 	return env
+}
+
+// dirAndEnv returns the working directory and environment of an agent's latest start, which its
+// health-check command also uses.
+func (r *Runner) dirAndEnv(name string, p program) (dir string, env []string, err error) {
+	dir, variables, err := r.variables(name, p.Spec, r.workDir(name), r.Assets(name).Env)
+	return dir, environment(variables), err
+}
+
+// install installs a config's files from cache, and returns the working directory and environment for them.
+func (r *Runner) install(name string, spec agentconfig.Spec, cache assets.Cache, resolve resolver) (dir string, env []string, err error) {
+	if err := os.MkdirAll(cache.WorkDir(), 0o700); err != nil {
+		return "", nil, err
+	}
+	if dir, spec.Env, err = r.variables(name, spec, cache.WorkDir(), resolve); err != nil {
+		return "", nil, err
+	}
+	notice, err := cache.Install(spec)
+	if notice != "" {
+		r.notify(name, notice)
+	}
+	return dir, environment(spec.Env), err
+}
+
+// PrepareRelease downloads and installs a version of the named agent in a cache of its own. It returns the
+// working directory and environment for a command.
+func (r *Runner) PrepareRelease(ctx context.Context, name string, spec agentconfig.Spec, cache assets.Cache, source *assets.Source) (dir string, env []string, err error) {
+	if err := cache.Stage(ctx, spec, spec, source); err != nil {
+		return "", nil, err
+	}
+	return r.install(name, spec, cache, cache.Env)
+}
+
+// PrepareRun returns an agent's config, working directory and environment, for a command that runs beside
+// it. It copies the agent's secrets to secrets. If the agent has no process and isInUse is false, it first
+// installs the agent's files.
+func (r *Runner) PrepareRun(ctx context.Context, name string, isInUse bool, secrets assets.Cache, source *assets.Source) (spec agentconfig.Spec, dir string, env []string, err error) {
+	a, cache := r.find(name), r.Assets(name)
+	if !a.opMu.TryLock() {
+		return spec, "", nil, errors.New("the agent is being started or stopped")
+	}
+	defer a.opMu.Unlock()
+	p := a.program.Load()
+	if p == nil || p.Command == nil || !a.isUp {
+		return spec, "", nil, errors.New("the agent is not up on this hive")
+	} else if _, err := cache.Resolve(ctx, p.Spec, source.Lookup); err != nil {
+		return spec, "", nil, err
+	}
+	r.secretsMu.RLock()
+	defer r.secretsMu.RUnlock()
+	if err := cache.CopySecrets(secrets); err != nil {
+		return spec, "", nil, err
+	} else if !isInUse && a.current.Load() == nil {
+		dir, env, err = r.install(name, p.Spec, cache, cache.LatestEnv)
+		return p.Spec, dir, env, err
+	}
+	dir, variables, err := r.variables(name, p.Spec, r.workDir(name), cache.LatestEnv)
+	return p.Spec, dir, environment(variables), err
 }
 
 // SetAddress sets the hive's host name or IP address, without brackets or port. Agents started

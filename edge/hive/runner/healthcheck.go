@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"muster/edge/hive/internal/lines"
 	"muster/edge/hook"
 	"muster/edge/internal/process"
 	"muster/internal/httpcheck"
@@ -19,7 +20,7 @@ import (
 )
 
 // Check runs a health check: it verifies that the processes of the named agent are in the given
-// state and, if that state is up, runs the HTTP or command check from the agent's config with that
+// state and, if that state is up, runs the check from the agent's config with that
 // check's timeout. An agent without a process passes for every state except up. Check returns nil
 // if the check passed, a [hook.CheckFailure] if it failed, and any other error if it was
 // inconclusive.
@@ -43,7 +44,7 @@ func (r *Runner) Check(ctx context.Context, name string, state wire.State) error
 		return hook.CheckFailure("the process is running")
 	case leader.Stopped || current.Cgroup.Frozen(): // by a stop signal, or by the cgroup freezer
 		return hook.CheckFailure("the process is frozen")
-	case p != nil && (p.Check.HTTP != "" || p.Check.Command != nil):
+	case p != nil && p.Check.IsSet():
 		err := r.runConfiguredCheck(ctx, name, *p)
 		if ctx.Err() == nil {
 			current.failing.Store(err != nil)
@@ -63,10 +64,13 @@ func (r *Runner) runConfiguredCheck(ctx context.Context, name string, p program)
 	timeout := cmp.Or(p.Check.Timeout, defaultCheckTimeout)
 	checkCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	request := "" // describes an HTTP check in errors
+	request := "" // describes an HTTP or TCP check in errors
 	if p.Check.HTTP != "" {
 		target := p.checkURL(r.address())
 		err, request = checkHTTP(checkCtx, target), " (GET "+displayURL(target)+")"
+	} else if p.Check.TCP != "" {
+		target := p.checkAddress(r.address())
+		err, request = checkTCP(checkCtx, target), " (connect to "+lines.One([]byte(target))+")"
 	} else {
 		err = r.checkCommand(checkCtx, name, p)
 	}
@@ -93,7 +97,7 @@ func displayURL(target string) string {
 	if u.Hostname() == "" {
 		u.Host = "localhost" + u.Host
 	}
-	return oneLine([]byte((&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()))
+	return lines.One([]byte((&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()))
 }
 
 // checkCommand runs the check's command. Its error quotes the command's output, without secrets.
@@ -135,6 +139,27 @@ func (p program) checkURL(hiveAddress string) string {
 	return u.String()
 }
 
+// checkAddress is like checkURL, for the TCP check.
+func (p program) checkAddress(hiveAddress string) string {
+	port, lacksHost := strings.CutPrefix(p.Check.TCP, ":")
+	if !lacksHost {
+		return p.Check.TCP
+	} else if !strings.HasPrefix(p.Service.Address, ":") {
+		hiveAddress = ""
+	}
+	return net.JoinHostPort(cmp.Or(hiveAddress, "localhost"), port)
+}
+
+// checkTCP passes if a connection is accepted.
+func checkTCP(ctx context.Context, target string) error {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", target)
+	if err != nil {
+		return classifyNetworkError(err)
+	}
+	_ = conn.Close() // nothing was sent
+	return nil
+}
+
 // shellLine quotes a command and its arguments as a shell line that executes them unchanged.
 func shellLine(command []string) string {
 	line := "exec"
@@ -144,10 +169,19 @@ func shellLine(command []string) string {
 	return line
 }
 
-// checkHTTP passes on a 2xx status, and fails on any other status or a refused connection. Other
-// errors are inconclusive.
+// checkHTTP passes on a 2xx status, and fails on any other.
 func checkHTTP(ctx context.Context, target string) error {
 	status, err := httpcheck.Status(ctx, target)
+	if err != nil {
+		return classifyNetworkError(err)
+	} else if status/100 != 2 {
+		return hook.CheckFailure(fmt.Sprint("HTTP status ", status))
+	}
+	return nil
+}
+
+// classifyNetworkError makes a refused connection a failure. Other errors are inconclusive.
+func classifyNetworkError(err error) error {
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		err = errno // drop the local port, which would make each error look like a new one
 	}
@@ -155,11 +189,6 @@ func checkHTTP(ctx context.Context, target string) error {
 		return hook.CheckFailure(err.Error())
 	} else if outOfResources(err) {
 		return err
-	} else if err != nil {
-		return errors.New(oneLine([]byte(err.Error())))
 	}
-	if status/100 != 2 {
-		return hook.CheckFailure(fmt.Sprint("HTTP status ", status))
-	}
-	return nil
+	return errors.New(lines.One([]byte(err.Error())))
 }

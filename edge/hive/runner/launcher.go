@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/edge/hive/internal/lines"
 	"muster/edge/internal/process"
 )
 
@@ -140,7 +141,7 @@ func instructLauncher(pid int, specWrite, errorRead *os.File, prepare func(proce
 	}
 	message, err := io.ReadAll(errorRead)
 	if len(message) > 0 {
-		return errors.New(oneLine(message))
+		return errors.New(lines.One(message))
 	}
 	return err
 }

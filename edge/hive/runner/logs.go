@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"muster/edge/hive/internal/lines"
 	"muster/wire"
 )
 
@@ -47,34 +48,25 @@ func (r *Runner) Logs(name string, q wire.LogQuery) (logs wire.Logs, err error) 
 	if err := wire.CheckName("agent", name); err != nil {
 		return logs, err
 	}
-	a, lines := r.find(name), wire.LogLinesDefault
+	a, count := r.find(name), wire.LogLinesDefault
 	if q.Tail != nil {
-		lines = *q.Tail
+		count = *q.Tail
 	}
 	r.secretsMu.RLock()
 	defer r.secretsMu.RUnlock()
 	var text []byte
 	switch {
 	case q.Failed:
-		text = lastLines(trimCutStart(a.failedOutput(q.ConfigHash)), lines)
+		text = lines.Last(trimCutStart(a.failedOutput(q.ConfigHash)), count)
 	case q.After != "":
 		text, logs.Next, logs.Skipped = a.output.since(q.After)
 	default:
 		all, next, truncated := a.output.end()
-		text = lastLines(all, lines)
+		text = lines.Last(all, count)
 		logs.Next, logs.Skipped = next, truncated && len(text) == len(all)
 	}
 	logs.Text = strings.ToValidUTF8(string(r.Assets(name).Redact(text)), "\uFFFD")
 	return logs, nil
-}
-
-// lastLines returns the last n lines of text.
-func lastLines(text []byte, n int) []byte {
-	start := len(text)
-	for ; n > 0 && start > 0; n-- {
-		start = bytes.LastIndexByte(text[:start-1], '\n') + 1
-	}
-	return text[start:]
 }
 
 // A position in a log is the number of its rotations, and an offset.

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -50,7 +51,11 @@ func (r *Runner) findProgram(name string, next, running agentconfig.Spec) error 
 		l.shipped[resolveDir(filepath.Join(r.workDir(name), f.Path))] = ""
 	}
 	for _, f := range next.Files {
-		l.shipped[resolveDir(filepath.Join(r.workDir(name), f.Path))] = r.Assets(name).Entry(f)
+		if path := resolveDir(filepath.Join(r.workDir(name), f.Path)); f.Directory || f.Template != nil {
+			l.unknown = append(l.unknown, path)
+		} else {
+			l.shipped[path] = r.Assets(name).Entry(f)
+		}
 	}
 	file, err := l.find(next.Command[0])
 	if err == nil {
@@ -78,6 +83,7 @@ type lookup struct {
 	// shipped maps the absolute path of each of the agent's files to its entry in the cache, or to ""
 	// if the installation deletes the file.
 	shipped map[string]string
+	unknown []string // the absolute paths of directories and templates, which have no such entry
 }
 
 // resolveDir resolves the symbolic links in as much of an absolute path's directory as exists.
@@ -106,13 +112,16 @@ func (l lookup) find(program string) (string, error) {
 	return "", errors.New("not found in $PATH")
 }
 
-// executable returns the file that has the contents of path, if it may be executed.
+// executable returns the file that has the contents of path, if it may be executed. It returns ""
+// if that is unknown.
 func (l lookup) executable(path string) (string, error) {
 	if !filepath.IsAbs(path) {
 		path = l.dir + "/" + path // not cleaned, because ".." may follow a symbolic link
 	}
 	entry, isShipped := l.shipped[resolveDir(path)]
-	if isShipped {
+	if entry == "" && slices.ContainsFunc(l.unknown, func(prefix string) bool { return strings.HasPrefix(filepath.Clean(path)+"/", prefix+"/") }) {
+		return "", nil
+	} else if isShipped {
 		path = entry
 	}
 	info, err := os.Stat(path)

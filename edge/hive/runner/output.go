@@ -1,16 +1,13 @@
 package runner
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"maps"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
-	"unicode"
 
 	"muster/internal/ctxtime"
 )
@@ -20,7 +17,6 @@ import (
 const (
 	maxLogBytes  = 4 << 20  // a larger log is rotated
 	maxTailBytes = 16 << 10 // how much of the log is searched for the last line
-	maxLineBytes = 200      // length of a line quoted in an error
 )
 
 // rotatedSuffix is appended to a log's name to name its rotated part.
@@ -102,34 +98,8 @@ func (o *output) runTail(startedAt time.Time) []byte {
 	return text
 }
 
-// A run that fails within shortRun has probably failed to start. Its error quotes up to quotedFirstLines
-// from the start of its output.
-const (
-	shortRun         = 30 * time.Second
-	quotedFirstLines = 3
-)
-
-// quoteOutput returns the last non-blank line of text. If withStart is true, the first lines follow it,
-// because many runtimes print the cause first, and end with a stack trace or their version. Indented
-// lines, which are usually stack frames or source code, are left out of those. The last line comes first
-// so that it survives in summaries, which cut long errors.
-func quoteOutput(text []byte, withStart bool) string {
-	lines := bytes.FieldsFunc(bytes.TrimSpace(text), func(r rune) bool { return r == '\r' || r == '\n' })
-	if len(lines) == 0 {
-		return ""
-	}
-	var quoted []string
-	for _, line := range lines[:len(lines)-1] {
-		if withStart && len(quoted) < quotedFirstLines && line[0] != ' ' && line[0] != '\t' {
-			quoted = append(quoted, oneLine(line))
-		}
-	}
-	last := oneLine(lines[len(lines)-1])
-	if quoted == nil {
-		return last
-	}
-	return last + "; its output began: " + strings.Join(quoted, " | ")
-}
+// A run that fails within shortRun has probably failed to start. Its error also quotes the start of its output.
+const shortRun = 30 * time.Second
 
 func (o *output) remove() error {
 	o.mu.Lock()
@@ -146,16 +116,6 @@ func tail(file string, from, maxBytes int64) (text []byte, size int64) {
 	}
 	defer f.Close() //nolint:errcheck // read-only file
 	return readData(f, from, maxBytes)
-}
-
-// oneLine converts arbitrary bytes to a short line of valid UTF-8 without control characters.
-func oneLine(text []byte) string {
-	return strings.TrimSpace(strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return ' '
-		}
-		return r
-	}, strings.ToValidUTF8(string(text[:min(len(text), maxLineBytes)]), "")))
 }
 
 // rotateLogs rotates oversized logs until ctx is done. It checks each running agent's log every 100

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	"muster/edge/hive/internal/sparse"
 	"muster/edge/internal/process"
 )
 
@@ -64,7 +65,7 @@ func (o *output) forward() (full bool) {
 	}
 	text, end := readData(o.sink, o.forwarded, maxLogBytes)
 	if unlinked(sink) {
-		punchHole(o.sink, end) // free the copied range; unlike truncating, this loses no concurrent write
+		sparse.PunchHole(o.sink, end) // free the copied range; unlike truncating, this loses no concurrent write
 	}
 	if o.forwarded = end; overLimit(o.sink) {
 		rest, _, _ := readAndTruncate(o.sink, end)
@@ -137,11 +138,11 @@ func extents(f *os.File, from int64) (data []extent, size int64) {
 		from = 0
 	}
 	for from < size {
-		start, err := f.Seek(from, seekData)
+		start, err := f.Seek(from, sparse.SeekData)
 		if errors.Is(err, syscall.ENXIO) || start >= size {
 			break
 		}
-		end, err2 := f.Seek(start, seekHole)
+		end, err2 := f.Seek(start, sparse.SeekHole)
 		if err != nil || err2 != nil || end <= from { // the file system does not report holes
 			start, end = from, size
 		}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/edge/hive/internal/lines"
 	"muster/edge/internal/process"
 	"muster/wire"
 )
@@ -31,7 +32,7 @@ func TestOutput_ReturnsAfterTheLogIsRemoved(t *testing.T) {
 				_, err = stdout.WriteString(text)
 				r.must(err)
 				o.rotate()
-				if last := quoteOutput(o.runTail(time.Now()), false); last != strings.Fields(text[:min(6, len(text))])[0] || overLimit(stdout) || o.size() > maxLogBytes {
+				if last := lines.Quote(o.runTail(time.Now()), false); last != strings.Fields(text[:min(6, len(text))])[0] || overLimit(stdout) || o.size() > maxLogBytes {
 					t.Errorf("last line %q, log of %d bytes, sink over the limit: %t", last, o.size(), overLimit(stdout))
 				}
 			}

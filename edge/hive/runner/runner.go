@@ -92,7 +92,8 @@ type agent struct {
 	hash      atomic.Pointer[string]
 	forgotten atomic.Bool // remove the agent from Runner.agents once it has no processes
 
-	opMu  sync.Mutex // held while starting or stopping the agent; guards saved
+	opMu  sync.Mutex // held while starting or stopping the agent; guards the following
+	isUp  bool       // the most recent call of Apply was for the state up
 	saved savedState // the contents of the agent's state file
 }
 
@@ -214,11 +215,11 @@ func (r *Runner) Running(name string) bool {
 	return a.current.Load() != nil && a.exit.Load() == nil
 }
 
-// HasCommand reports whether the last call of [Runner.Apply] gave the agent a command to run. Health
+// HasCommand reports whether the last call of [Runner.Apply] gave the agent a command to keep running. Health
 // checks ([Runner.Check]) apply only to such agents.
 func (r *Runner) HasCommand(name string) bool {
 	p := r.find(name).program.Load()
-	return p != nil && p.Command != nil
+	return p != nil && p.Command != nil && p.Schedule == ""
 }
 
 // agent returns the named agent, adding it if necessary, and cancels a pending Forget.

@@ -368,7 +368,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(script(sleeps, `"env":{"A":"b"}`, `"dir":"/"`, `"check":{"http":"http://a"}`))
 	f.Fuzz(func(t *testing.T, text string) {
 		p, err := parse(text)
-		if err == nil && (!SameProcess(text, text) || p.Command != nil && p.Command[0] == "" || strings.Contains(strings.Join(p.environment(nil), ""), "\x00")) {
+		if err == nil && (!SameProcess(text, text) || p.Command != nil && p.Command[0] == "" || strings.Contains(strings.Join(environment(p.Env), ""), "\x00")) {
 			t.Errorf("%+v is accepted", p)
 		}
 	})

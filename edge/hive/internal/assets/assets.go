@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -50,16 +51,19 @@ const (
 
 // asset is one entry of a cache.
 type asset struct {
-	agentconfig.File        // Path is "" for the value of a variable
-	variable         string // the variable's name, or ""
+	agentconfig.File                   // Path is "" for the value of a variable
+	variable         string            // the variable's name, or ""
+	section          *io.SectionReader // the contents of a directory's file, which has no entry of its own
 }
 
 func assetsOf(spec agentconfig.Spec) (all []asset) {
 	for _, f := range spec.Files {
-		all = append(all, asset{File: f})
+		if f.Template == nil { // a template has no entry, because each start renders it
+			all = append(all, asset{File: f})
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(spec.EnvSecrets)) {
-		all = append(all, asset{agentconfig.File{Secret: spec.EnvSecrets[name]}, name})
+		all = append(all, asset{File: agentconfig.File{Secret: spec.EnvSecrets[name]}, variable: name})
 	}
 	return all
 }
@@ -105,15 +109,19 @@ func (a asset) mode() fs.FileMode {
 func (a asset) String() string {
 	if a.isSecret() {
 		return "secret " + a.Secret.Name
+	} else if a.Directory {
+		return "directory " + a.Path
 	}
 	return "file " + a.Path
 }
 
 func (c Cache) path(key string) string { return filepath.Join(c.dir, key) }
 
-// Has reports whether the cache has an intact entry for every file and secret of spec.
+// Has reports whether the cache has an intact entry for every file and secret of spec, and an address
+// for every service.
 func (c Cache) Has(spec agentconfig.Spec) bool {
-	return !slices.ContainsFunc(assetsOf(spec), func(a asset) bool { return !c.isIntact(a) })
+	return !slices.ContainsFunc(assetsOf(spec), func(a asset) bool { return !c.isIntact(a) }) &&
+		!slices.ContainsFunc(spec.Services(), func(service string) bool { return c.address(service, knownPrefix) == "" })
 }
 
 // isIntact reports whether the cache has the asset's entry, with the stored contents.
@@ -141,10 +149,24 @@ func (c Cache) recorded(key string) string {
 	return ""
 }
 
-// Env returns the variables of spec whose values are secrets. Like a shell's $(cat FILE), it drops a
-// final line break.
+// Env returns the variables of spec whose values are secrets or addresses, as the agent got them at its
+// latest start. Like a shell's $(cat FILE), it drops a secret's final line break.
 func (c Cache) Env(spec agentconfig.Spec) (map[string]string, error) {
+	return c.env(spec, heldPrefix, knownPrefix)
+}
+
+// LatestEnv is like [Cache.Env], with the last known addresses.
+func (c Cache) LatestEnv(spec agentconfig.Spec) (map[string]string, error) {
+	return c.env(spec, knownPrefix)
+}
+
+func (c Cache) env(spec agentconfig.Spec, addressPrefixes ...string) (map[string]string, error) {
 	env := map[string]string{}
+	for name, ref := range spec.EnvServices {
+		if env[name] = ref.Of(c.address(ref.Name, addressPrefixes...)); env[name] == "" {
+			return nil, fmt.Errorf("no address of the service %s is known yet", ref.Name)
+		}
+	}
 	for _, a := range assetsOf(agentconfig.Spec{EnvSecrets: spec.EnvSecrets}) {
 		value, err := os.ReadFile(c.path(a.key()))
 		if err != nil {
@@ -163,6 +185,30 @@ func (c Cache) Env(spec agentconfig.Spec) (map[string]string, error) {
 
 // Entry returns the path of a staged file's contents.
 func (c Cache) Entry(f agentconfig.File) string { return c.path(asset{File: f}.key()) }
+
+// WorkDir returns the directory in which the files are installed.
+func (c Cache) WorkDir() string { return c.workDir }
+
+// Exists reports whether the cache has been created.
+func (c Cache) Exists() bool {
+	_, err := os.Stat(c.dir)
+	return err == nil
+}
+
+// RemoveAll is like [os.RemoveAll], but also deletes read-only directories.
+func RemoveAll(dir string) error {
+	err := os.RemoveAll(dir)
+	if errors.Is(err, fs.ErrPermission) { // the agent created read-only directories, as caches do
+		_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+			if err == nil && d.IsDir() {
+				_ = os.Chmod(path, 0o700)
+			}
+			return nil
+		})
+		err = os.RemoveAll(dir)
+	}
+	return err
+}
 
 // Remove deletes the cache.
 func (c Cache) Remove() error { return os.RemoveAll(c.dir) }
@@ -183,6 +229,9 @@ func (c Cache) unused(keys []string, specs []agentconfig.Spec) (names []string, 
 	for _, spec := range specs {
 		for _, a := range assetsOf(spec) {
 			keep[a.key()], keep[a.copyName()] = true, true
+		}
+		for _, name := range addressNames(spec) {
+			keep[name] = true
 		}
 	}
 	entries, err := os.ReadDir(c.dir)

@@ -26,7 +26,7 @@ func (c Cache) prepareCopies(spec agentconfig.Spec) error {
 	needsEntry := map[string]bool{}
 	for _, f := range spec.Files {
 		a := asset{File: f}
-		if c.isCopy(filepath.Join(c.workDir, a.Path), a) || c.isCopy(c.path(a.copyName()), a) {
+		if a.Directory || a.Template != nil || c.isCopy(filepath.Join(c.workDir, a.Path), a) || c.isCopy(c.path(a.copyName()), a) {
 			continue
 		}
 		if err := c.writeCopy(c.path(a.copyName()), a, 0); isFull(err) && !needsEntry[a.key()] {
@@ -63,6 +63,8 @@ func (c Cache) writeCopy(name string, a asset, freed int64) error {
 	var contents io.Reader
 	if a.Text != nil {
 		contents = strings.NewReader(*a.Text)
+	} else if a.section != nil {
+		contents = io.LimitReader(a.section, a.Size) // the limit keeps io.Copy's buffer small
 	} else {
 		if !c.isIntact(a) {
 			return errDamaged
@@ -74,7 +76,7 @@ func (c Cache) writeCopy(name string, a asset, freed int64) error {
 		defer entry.Close() //nolint:errcheck // read-only file
 		contents = entry
 	}
-	if a.Size-freed > wire.SecretMax {
+	if a.Size-freed > wire.SecretMax && a.section == nil { // checkTrees has checked the space for a directory
 		if err := c.checkSpace(a.Size); err != nil {
 			return err
 		}

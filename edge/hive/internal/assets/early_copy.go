@@ -31,7 +31,7 @@ func (c Cache) hasSpaceTwice(spec agentconfig.Spec) bool {
 
 // startEarlyCopy follows the asset's partial entry. It returns nil if a copy is quick or is not needed.
 func (c Cache) startEarlyCopy(a asset, partial string) *earlyCopy {
-	if a.Size <= wire.FileChunk || c.isCopy(filepath.Join(c.workDir, a.Path), a) {
+	if a.Size <= wire.FileChunk || a.Directory || c.isCopy(filepath.Join(c.workDir, a.Path), a) {
 		return nil
 	}
 	from, err := os.Open(partial)

@@ -22,7 +22,9 @@ import (
 type manifest struct {
 	Paths map[string]string `json:"paths"` // the key of each file in the agent's directory
 	Keys  []string          `json:"keys"`  // all keys, including those of variables
-	Moved []move            `json:"moved,omitempty"`
+	// Rendered lists the paths of the files that were made from templates, and so may contain secrets.
+	Rendered []string `json:"rendered,omitempty"`
+	Moved    []move   `json:"moved,omitempty"`
 }
 
 // readManifest returns an empty manifest if none is readable. Files are then left behind or moved
@@ -57,21 +59,26 @@ type installation struct {
 // Install gives each file of spec, which must have been staged, its stored contents in the agent's
 // directory. The agent must not be running. Install removes the unchanged files of the previous
 // version, and never deletes what the agent keeps at other paths; see [installation.moveAside].
+// spec.Env must hold the values of all variables that templates name.
 //
 // notice is what the operator should know about, or "". It is valid even if Install fails.
 func (c Cache) Install(spec agentconfig.Spec) (notice string, err error) {
 	if m := c.readManifest(); len(m.Keys)+len(m.Paths)+len(m.Moved) == 0 && !spec.HasAssets() {
 		return "", nil
 	}
-	return c.edit(func(in *installation) error { return in.install(spec) })
+	err = c.withTrees(spec, func(trees []tree) (err error) {
+		notice, err = c.edit(func(in *installation) error { return in.install(spec, trees) })
+		return err
+	})
+	return notice, err
 }
 
 // uninstall removes the unchanged copies of the entries with these keys from the directory of an agent
-// that is not running.
+// that is not running. It also removes the rendered files, which the next start makes again.
 func (c Cache) uninstall(keys []string) error {
 	_, err := c.edit(func(in *installation) error {
 		for name, key := range in.Paths {
-			if slices.Contains(keys, key) {
+			if slices.Contains(keys, key) || slices.Contains(in.Rendered, name) {
 				in.remove(name)
 			}
 		}
@@ -103,30 +110,59 @@ func (c Cache) edit(change func(*installation) error) (notice string, err error)
 	return summarize(in.notices), err
 }
 
-func (in *installation) install(spec agentconfig.Spec) error {
-	var keys []string
-	paths := map[string]bool{}
+func (in *installation) install(spec agentconfig.Spec, trees []tree) error {
+	keys := addressNames(spec)
 	for _, a := range assetsOf(spec) {
-		keys, paths[a.Path] = append(keys, a.key()), true
+		keys = append(keys, a.key())
 		if a.isSecret() && !in.isIntact(a) {
 			return fmt.Errorf("install %s: %w", a, errDamaged)
 		} else if in.isUnverified(a) {
 			in.notef("%s could not be fetched again, so the agent got the copy that an earlier release kept, which it may have changed", a)
 		}
 	}
+	needed := neededPaths(spec, trees)
 	for _, name := range slices.Sorted(maps.Keys(in.Paths)) {
-		if !paths[name] {
+		if isDir, isNeeded := needed[name]; !isNeeded || isDir != (in.Paths[name] == directoryKey) {
 			in.remove(name)
 		}
 	}
-	in.moveBack(spec)
+	in.moveBack(needed)
+	for _, t := range trees {
+		if err := in.unpack(t); err != nil {
+			return err
+		}
+	}
+	in.Rendered = nil
 	for _, f := range spec.Files {
-		if err := in.place(asset{File: f}); err != nil {
+		if f.Template != nil {
+			text, err := agentconfig.Render(*f.Template, func(name string) (string, bool) { value, ok := spec.Env[name]; return value, ok })
+			if err != nil {
+				return fmt.Errorf("the template of the file %s %w", f.Path, err)
+			}
+			f.Text, in.Rendered = &text, append(in.Rendered, f.Path)
+		}
+		if f.Directory {
+			continue
+		} else if err := in.place(asset{File: f}); err != nil {
 			return fmt.Errorf("install file %s: %w", f.Path, withoutPath(err))
 		}
 	}
 	in.Keys = keys
 	return nil
+}
+
+// neededPaths returns each path that spec installs, and whether it is a directory.
+func neededPaths(spec agentconfig.Spec, trees []tree) map[string]bool {
+	needed := map[string]bool{}
+	for _, f := range spec.Files {
+		needed[f.Path] = f.Directory
+	}
+	for _, t := range trees {
+		for _, e := range t.entries {
+			needed[e.Path] = e.IsDir
+		}
+	}
+	return needed
 }
 
 func (in *installation) abs(name string) string { return filepath.Join(in.workDir, name) }
@@ -136,7 +172,7 @@ func (in *installation) abs(name string) string { return filepath.Join(in.workDi
 func (in *installation) remove(name string) {
 	key := in.Paths[name]
 	delete(in.Paths, name)
-	if in.blockedParent(name) != "" || !in.holds(in.abs(name), key) || in.root.Remove(name) != nil {
+	if in.blockedParent(name) != "" || !in.isInstalled(name, key) || in.root.Remove(name) != nil {
 		return
 	}
 	for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
@@ -149,7 +185,7 @@ func (in *installation) remove(name string) {
 // place installs one file.
 func (in *installation) place(a asset) error {
 	if parent := in.blockedParent(a.Path); parent != "" {
-		if err := in.moveAside(parent, a); err != nil {
+		if err := in.moveAside(parent, a.Path); err != nil {
 			return err
 		}
 	}
@@ -165,10 +201,10 @@ func (in *installation) place(a asset) error {
 // replace puts a new copy at the asset's path, whose existing parents must be directories.
 func (in *installation) replace(a asset) error {
 	prepared := in.path(a.copyName())
-	if a.Text == nil && !in.isCopy(prepared, a) && !in.isIntact(a) {
+	if a.Text == nil && a.section == nil && !in.isCopy(prepared, a) && !in.isIntact(a) {
 		return errDamaged
 	}
-	freed, err := in.vacate(a)
+	freed, err := in.vacate(a.Path, a.key())
 	if err != nil {
 		return err
 	}
@@ -189,21 +225,21 @@ func (in *installation) replace(a asset) error {
 	return nil
 }
 
-// vacate clears the asset's path. It deletes a file that was installed there, even if the agent has
+// vacate clears a path for what key describes. It deletes a file that was installed there, even if the agent has
 // changed it, and returns the space that this frees.
-func (in *installation) vacate(a asset) (freed int64, err error) {
-	info, err := in.root.Lstat(a.Path)
+func (in *installation) vacate(name, key string) (freed int64, err error) {
+	info, err := in.root.Lstat(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return 0, nil
 	case err != nil:
 		return 0, err
-	case info.IsDir() || in.Paths[a.Path] == "" && !in.holds(in.abs(a.Path), a.key()):
-		return 0, in.moveAside(a.Path, a)
+	case info.IsDir() || in.Paths[name] == directoryKey || in.Paths[name] == "" && !in.isInstalled(name, key):
+		return 0, in.moveAside(name, name)
 	case !isShared(info):
 		freed = info.Size()
 	}
-	return freed, in.root.Remove(a.Path)
+	return freed, in.root.Remove(name)
 }
 
 func (in *installation) notef(format string, args ...any) {

@@ -55,7 +55,7 @@ func (in *installation) unlock(name string, info fs.FileInfo) {
 // moveAside renames what is at name, to make room for a file. The new name is at the top of the agent's
 // directory, where no pattern such as conf.d/* finds it, and no config can place a file. A rename needs
 // no space, so this works on a full disk.
-func (in *installation) moveAside(name string, file asset) error {
+func (in *installation) moveAside(name, file string) error {
 	for n := 1; ; n++ {
 		to := fmt.Sprintf("%smoved-%d-%.50s", agentconfig.ReservedPrefix, n, path.Base(name))
 		if _, err := in.root.Lstat(to); err == nil {
@@ -65,22 +65,20 @@ func (in *installation) moveAside(name string, file asset) error {
 			return err
 		}
 		in.Moved = append(in.Moved, move{name, to})
-		in.notef("moved %s to %s in the agent's directory, because it was in the way of the file %s", name, to, file.Path)
+		in.notef("moved %s to %s in the agent's directory, because it was in the way of the file %s", name, to, file)
 		return nil
 	}
 }
 
-// moveBack returns what was moved aside to its path, if that is vacant and spec does not need it. After
+// moveBack returns what was moved aside to its path, if that is vacant and not needed. After
 // a rollback, the old version thus finds its data.
-func (in *installation) moveBack(spec agentconfig.Spec) {
+func (in *installation) moveBack(needed map[string]bool) {
 	for i, m := range slices.Backward(in.Moved) { // the latest first
 		info, err := in.root.Lstat(m.To)
 		if errors.Is(err, fs.ErrNotExist) { // the operator has dealt with it
 			in.Moved = slices.Delete(in.Moved, i, i+1)
 		}
-		if err != nil || in.blockedParent(m.From) != "" || slices.ContainsFunc(spec.Files, func(f agentconfig.File) bool {
-			return f.Path == m.From || isBelow(m.From, f.Path) || isBelow(f.Path, m.From) && !info.IsDir()
-		}) {
+		if err != nil || in.blockedParent(m.From) != "" || wouldBlock(m.From, info.IsDir(), needed) {
 			continue
 		}
 		if _, err := in.root.Lstat(m.From); errors.Is(err, fs.ErrNotExist) && in.root.MkdirAll(path.Dir(m.From), 0o700) == nil && in.rename(m.To, m.From) == nil {
@@ -90,7 +88,19 @@ func (in *installation) moveBack(spec agentconfig.Spec) {
 	}
 }
 
-func isBelow(name, dir string) bool { return strings.HasPrefix(name, dir+"/") }
+// wouldBlock reports whether a file or directory at name would be in the way of one of [neededPaths].
+func wouldBlock(name string, isDir bool, needed map[string]bool) bool {
+	for path, needsDir := range needed {
+		if path == name && !(needsDir && isDir) || isBelow(name, path) && !needsDir || isBelow(path, name) && !isDir {
+			return true
+		}
+	}
+	return false
+}
+
+func isBelow(name, dir string) bool {
+	return len(name) > len(dir) && name[len(dir)] == '/' && strings.HasPrefix(name, dir)
+}
 
 func (in *installation) rename(from, to string) error {
 	if info, err := in.root.Lstat(from); err == nil {

@@ -2,6 +2,7 @@ package assets
 
 import (
 	"bytes"
+	"cmp"
 	"os"
 	"slices"
 	"strings"
@@ -57,6 +58,20 @@ func (c Cache) replaceSecrets(text []byte, substitute func(n int) []byte) []byte
 		}
 	}
 	return text
+}
+
+// CopySecrets copies the secrets to another cache, which can then redact them after this one has pruned them.
+func (c Cache) CopySecrets(to Cache) error {
+	entries, _ := os.ReadDir(c.dir) // most agents have no cache
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), secretPrefix) {
+			value, err := os.ReadFile(c.path(e.Name()))
+			if err := cmp.Or(err, os.MkdirAll(to.dir, 0o700), os.WriteFile(to.path(e.Name()), value, 0o600)); err != nil {
+				return withoutPath(err)
+			}
+		}
+	}
+	return nil
 }
 
 // isOfSecret reports whether a name in a cache is a secret's entry or digest.

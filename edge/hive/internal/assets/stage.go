@@ -34,7 +34,7 @@ const (
 	diskReserve = 16 << 20
 )
 
-// Stage makes the cache hold the verified files and secrets of spec, and the copies that installing it
+// Stage makes the cache hold the verified files and secrets of spec, its addresses, and the copies that installing it
 // needs. It first deletes the files that neither spec, nor running, nor the installed version needs.
 // After a failure, the next call resumes an interrupted download. Calls for one agent must not overlap.
 // Stage does not create the agent's directory, whose absence tells the runner that its data is lost.
@@ -55,7 +55,13 @@ func (c Cache) Stage(ctx context.Context, spec, running agentconfig.Spec, source
 			return fmt.Errorf("cannot fetch %s: %w", a, withoutPath(err))
 		}
 	}
+	if _, err := c.Resolve(ctx, spec, source.Lookup); err != nil {
+		return err
+	}
 	if _, err := c.Env(spec); err != nil {
+		return err
+	}
+	if err := c.checkTrees(spec); err != nil {
 		return err
 	}
 	return c.prepareCopies(spec)

@@ -62,6 +62,24 @@ func (p *Plan) DueSecretPrunes() (due []SecretPrune) {
 	return due
 }
 
+// RecheckSecrets includes the agent in the next [Plan.DueSecretPrunes].
+func (p *Plan) RecheckSecrets(name string) {
+	if a := p.agents[name]; a != nil {
+		a.prunedFor = secretUse{}
+	}
+}
+
+// ServiceUsers returns the configs of the agents that should be up and name services in their variables.
+func (p *Plan) ServiceUsers() map[string]agentconfig.Spec {
+	users := map[string]agentconfig.Spec{}
+	for _, a := range p.sorted {
+		if len(a.spec.EnvServices) > 0 && (a.running || a.desiredState == wire.Up) {
+			users[a.name] = a.spec
+		}
+	}
+	return users
+}
+
 // deferAcceptance reports whether the agent's valid, declared config must be staged before it is
 // accepted. Only an agent that should be up waits, so that no download delays a stop.
 func (p *Plan) deferAcceptance(a *agent, hasAssets, findProgram bool) bool {

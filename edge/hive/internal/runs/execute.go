@@ -1,0 +1,229 @@
+package runs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/edge/hive/internal/assets"
+	"muster/edge/internal/process"
+	"muster/internal/agentconfig"
+	"muster/internal/ctxtime"
+	"muster/wire"
+)
+
+// This file takes one run from its preparation to its end.
+
+const (
+	// idleLimit is how long a run that has not started keeps its files and secrets without being asked for.
+	idleLimit  = 20 * time.Second
+	retryPause = time.Second
+
+	// waiter starts its arguments once it has read a line, and writes their exit code to descriptor 3. It
+	// outlasts the stop signal, which all processes of the run get.
+	waiter = `read -r _ || exit; trap : TERM INT QUIT HUP USR1 USR2; (exec "$@" </dev/null 3>&-); echo $? >&3`
+)
+
+var errCancelled = errors.New("it was cancelled")
+
+// worker is the goroutine of a run.
+type worker struct {
+	ctx     context.Context //nolint:containedctx // requests cancel it
+	cancel  context.CancelCauseFunc
+	idle    *time.Timer
+	start   func() // closes started
+	started chan struct{}
+	done    chan struct{}
+}
+
+// work runs task as the worker of r. It needs rs.mu.
+func (rs *Runs) work(r *run, task func(*worker)) {
+	w := &worker{idle: time.NewTimer(idleLimit), started: make(chan struct{}), done: make(chan struct{})}
+	w.ctx, w.cancel = context.WithCancelCause(rs.ctx)
+	r.worker, w.start = w, sync.OnceFunc(func() { close(w.started) })
+	rs.tasks.Go(func() {
+		task(w)
+		w.cancel(nil)
+		rs.update(func() { r.worker = nil })
+		close(w.done)
+		rs.Ended(r.app)
+	})
+}
+
+func (rs *Runs) update(change func()) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	change()
+}
+
+// execute prepares a run, and starts it when it is asked to.
+func (rs *Runs) execute(r *run, w *worker, q wire.RunRequest) {
+	ctx, giveUp := context.WithCancel(w.ctx)
+	defer giveUp()
+	go func() {
+		select {
+		case <-w.idle.C:
+			giveUp()
+		case <-ctx.Done():
+		}
+	}()
+	for {
+		launch, err := rs.prepare(ctx, r, q)
+		if err == nil {
+			rs.update(func() { r.Reply = wire.RunReply{State: wire.RunPending, Prepared: true} })
+			select {
+			case <-w.started:
+			case <-ctx.Done():
+			}
+		}
+		if err == nil && ctx.Err() == nil {
+			if err = rs.spawn(r, launch); err == nil {
+				rs.supervise(r, w, true)
+			} else {
+				rs.end(r, wire.RunReply{State: wire.RunFailed, Detail: "cannot start: " + err.Error()})
+			}
+			return
+		}
+		rs.update(func() {
+			if r.Reply = (wire.RunReply{State: wire.RunPending}); ctx.Err() == nil {
+				r.Reply.Detail = strings.ToValidUTF8(err.Error(), "")
+			}
+		})
+		if !ctxtime.Sleep(ctx, retryPause) {
+			break
+		}
+	}
+	if errors.Is(context.Cause(w.ctx), errCancelled) {
+		rs.end(r, wire.RunReply{State: wire.RunFailed, Detail: "it was cancelled before it started"})
+	} else {
+		rs.cleanUp(r)
+	}
+}
+
+func (rs *Runs) prepare(ctx context.Context, r *run, q wire.RunRequest) (Launch, error) {
+	isRunning := func(other *run) bool { return other.Reply.State == wire.RunRunning }
+	// The app's record allows no such overlap, but may have been restored, or have given the other run up.
+	if r.Kind != wire.RunCommand && rs.hasOther(r.app, r, func(other *run) bool { return other.Kind == r.Kind && isRunning(other) }) {
+		return Launch{}, errors.New("an earlier run is still running on this hive")
+	} else if err := r.save(r.state); err != nil {
+		return Launch{}, err
+	}
+	return rs.Prepare(ctx, r.app, q, r.cache, rs.hasOther(r.app, r, func(other *run) bool {
+		return other.Kind != wire.RunRelease && (other.Reply.Prepared || isRunning(other))
+	}))
+}
+
+// spawn starts the command. If it fails, the command has not run.
+func (rs *Runs) spawn(r *run, l Launch) error {
+	out, err1 := os.OpenFile(r.path(outputFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	exit, err2 := os.OpenFile(r.path(exitFile), os.O_CREATE|os.O_WRONLY, 0o600)
+	defer out.Close()                          //nolint:errcheck // the command has its own copy
+	defer exit.Close()                         //nolint:errcheck // likewise
+	_, err3 := exit.WriteAt([]byte("    "), 0) // the exit code then needs no space on a full disk
+	if err := cmp.Or(err1, err2, err3); err != nil {
+		return err
+	}
+	cmd := exec.Command("/bin/sh", append([]string{"-c", waiter, "muster"}, l.Command...)...)
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles, cmd.SysProcAttr = l.Dir, l.Env, out, out, []*os.File{exit}, process.NewSession(false)
+	gate, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return err
+	}
+	s := r.state
+	shell, err := process.ReadStat(cmd.Process.Pid)
+	if err == nil {
+		shell.SetTag()
+		s.Reply, s.BootID, s.Leader, s.StopSignal, s.StopTimeoutMS = wire.RunReply{State: wire.RunRunning}, rs.bootID, shell.ID, l.Stop.Signal, l.Stop.Timeout.Milliseconds()
+		err = r.save(s)
+	}
+	if err == nil {
+		_, err = fmt.Fprintln(gate)
+	}
+	if _ = gate.Close(); err != nil { // without a line, the shell exits
+		_ = cmd.Wait()
+		return err
+	}
+	rs.Log.Info("run started", "app", r.app, "run", r.ID, "kind", r.Kind, "pid", s.Leader.PID)
+	rs.update(func() { r.state = s })
+	_ = cmd.Process.Release() // supervise reaps it
+	return nil
+}
+
+// supervise waits until the command has exited or is cancelled, and then stops all its processes.
+func (rs *Runs) supervise(r *run, w *worker, isChild bool) {
+	cancelled := false
+	if r.BootID == rs.bootID {
+		tree, exited := process.NewTree(r.Leader, isChild, "", nil, &rs.trees), make(chan struct{})
+		go func() { defer close(exited); tree.WaitLeader(rs.ctx) }()
+		rs.tasks.Go(func() { r.limitOutput(exited) })
+		select {
+		case <-exited:
+		case <-w.ctx.Done():
+			cancelled = true
+		}
+		if rs.ctx.Err() != nil {
+			return
+		}
+		_, _ = tree.Resume(cmp.Or(unix.SignalNum(r.StopSignal), unix.SIGTERM)) // SIGKILL follows a failure
+		timeout := cmp.Or(time.Duration(r.StopTimeoutMS)*time.Millisecond, agentconfig.DefaultStopTimeout)
+		if _, err := tree.WaitOrKill(rs.ctx, time.Now().Add(timeout)); rs.ctx.Err() != nil {
+			return
+		} else if err != nil {
+			rs.Log.Warn("cannot stop the run's remaining processes", "app", r.app, "run", r.ID, "cause", err)
+		}
+	}
+	text, _ := os.ReadFile(r.path(exitFile)) // no code is no code
+	code, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	switch {
+	case cancelled && err != nil:
+		rs.end(r, wire.RunReply{State: wire.RunFailed, ExitCode: new(128 + int(unix.SIGKILL)), Detail: "it was cancelled, and then killed"})
+	case cancelled: // a command that exits with 0 on a signal has not done its work
+		rs.end(r, wire.RunReply{State: wire.RunFailed, ExitCode: &code, Detail: errCancelled.Error()})
+	case err != nil:
+		rs.end(r, wire.RunReply{State: wire.RunUnknown, Detail: "it ended without an exit code, because it was killed or its host restarted"})
+	case code != 0:
+		rs.end(r, wire.RunReply{State: wire.RunFailed, ExitCode: &code, Detail: strings.TrimSuffix(fmt.Sprintf("exit status %d: %s", code, r.summary()), ": ")})
+	default:
+		rs.end(r, wire.RunReply{State: wire.RunSucceeded, ExitCode: &code})
+	}
+}
+
+// end records a run's outcome.
+func (rs *Runs) end(r *run, outcome wire.RunReply) {
+	rs.Log.Info("run ended", "app", r.app, "run", r.ID, "state", outcome.State)
+	s := r.state
+	s.Reply = outcome
+	if err := r.save(s); err != nil { // the next hive process finds the exit code
+		rs.Log.Warn("cannot record the end of a run", "app", r.app, "run", r.ID, "cause", err)
+	}
+	rs.update(func() { r.state = s })
+	rs.cleanUp(r)
+}
+
+// cleanUp deletes the files and secrets of a run that has no processes.
+func (rs *Runs) cleanUp(r *run) {
+	r.secrets.Lock()
+	defer r.secrets.Unlock()
+	err := assets.RemoveAll(r.path(workDir))
+	if r.cache.Exists() {
+		if r.maskOutput() != nil { // the secrets must go in any case
+			err = errors.Join(err, os.Remove(r.path(outputFile)))
+		}
+		err = errors.Join(err, r.cache.Remove())
+	}
+	if err != nil {
+		rs.Log.Warn("cannot delete the files of a run", "app", r.app, "run", r.ID, "cause", err)
+	}
+}
