@@ -85,7 +85,18 @@ func BenchmarkShip(b *testing.B) {
 // BenchmarkShipLargest ships a file of 1 MB and then one of the largest size, and reports how much the
 // second adds to each process's peak memory. It then applies the same file again, which must write
 // nothing. Run it with -benchtime 1x.
-func BenchmarkShipLargest(b *testing.B) {
+func BenchmarkShipLargest(b *testing.B) { benchmarkShipMemory(b, 0, wire.FileMax) }
+
+// BenchmarkShipDirectory is like BenchmarkShipLargest, for directories up to the largest number of entries.
+// It also reports the time until the agent runs again after a crash.
+func BenchmarkShipDirectory(b *testing.B) {
+	for _, size := range []struct{ files, bytes int64 }{{5_000, 50e6}, {50_000, 500e6}, {195_000, 900e6}} {
+		b.Run(fmt.Sprint(size.files, "-files"), func(b *testing.B) { benchmarkShipMemory(b, size.files, size.bytes) })
+	}
+}
+
+// benchmarkShipMemory ships one file if files is 0, and otherwise a directory.
+func benchmarkShipMemory(b *testing.B, files, bytes int64) {
 	nc, programs, dir := startSeparate(b, 1, 1, "hive:h1")
 	replica, store := programs[1], filepath.Join(dir, "h1")
 	hive := launch(b, "hive", "--run", "--name", "h1", "--store", store, "--context", filepath.Join(dir, "hive.h1.json"))
@@ -111,8 +122,10 @@ func BenchmarkShipLargest(b *testing.B) {
 		}
 		return [3]float64{megabytes[0] / 1000, peakMemory(replica), peakMemory(hive)}, time.Since(began).Seconds()
 	}
-	writeData := func(size int64) {
-		f, err := os.Create(filepath.Join(dir, "data"))
+	writeData := func(name string, size int64) {
+		name = filepath.Join(dir, "data", name)
+		_ = os.MkdirAll(filepath.Dir(name), 0o700) // Create reports the error
+		f, err := os.Create(name)
 		if err == nil {
 			defer f.Close()
 			_, err = io.CopyN(f, rand.Reader, size)
@@ -121,9 +134,16 @@ func BenchmarkShipLargest(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	writeData(1e6)
+	writeData("", 1e6)
 	small, _ := apply()
-	writeData(wire.FileMax)
+	if files == 0 {
+		writeData("", bytes)
+	} else if err := os.Remove(filepath.Join(dir, "data")); err != nil {
+		b.Fatal(err)
+	}
+	for i := range files {
+		writeData(fmt.Sprintf("node_modules/package-%d/lib/module-%d.js", i/100, i), bytes/files)
+	}
 	large, seconds := apply()
 	for i, name := range []string{"command", "replica", "hive"} {
 		b.ReportMetric(large[i]-small[i], "MB/"+name)
@@ -136,6 +156,11 @@ func BenchmarkShipLargest(b *testing.B) {
 		b.Fatalf("the streams were at %s, and are at %s", before, lastWrites(b, js))
 	}
 	b.ReportMetric(seconds, "s/unchanged")
+	if files > 0 {
+		starts := func() int { return strings.Count(hive.err.String(), "agent started") }
+		before := starts()
+		b.ReportMetric(timeUntil(b, func() { killAgentsIn(store) }, func() bool { return starts() > before }), "s/restart")
+	}
 }
 
 // BenchmarkAppJoin runs an app on 10,000 simulated hives, and measures the time from labelling another

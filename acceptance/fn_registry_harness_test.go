@@ -43,10 +43,8 @@ func useRegistry(t *testing.T, operator, reader *nats.Conn) {
 	mustRequest(t, reader, "muster.registry.status.demo", "").mustDecode(t, &wire.FunctionStatus{})
 	mustRequest(t, reader, "muster.registry.history.demo", "").mustDecode(t, &wire.FunctionHistory{})
 	mustRequest(t, reader, "muster.registry.timers.demo", "").mustDecode(t, &wire.FunctionTimers{})
-	for op, user := range map[string]*nats.Conn{"deployment": reader, "rollback": operator, "logs": operator} {
-		if e := mustRequest(t, user, "muster.registry."+op+".demo", "").mustFailWith(t, wire.InvalidRequest); !strings.Contains(e.Message, "muster function run") {
-			t.Errorf("%s on a NATS server of one's own: %s", op, e.Message)
-		}
+	if e := mustRequest(t, reader, "muster.registry.deployment.demo", "").mustFailWith(t, wire.InvalidRequest); !strings.Contains(e.Message, "muster function run") {
+		t.Errorf("deployment on a NATS server of one's own: %s", e.Message)
 	}
 	mustRequest(t, operator, "muster.registry.quota.demo", `{"bytes":2000000}`).mustDecode(t, &wire.Quota{})
 	mustRequest(t, operator, "muster.registry.remove.demo", "", "Muster-Request-Id", "once").mustSucceed(t)

@@ -18,18 +18,47 @@ import (
 // terminalBar matches a progress bar as a terminal shows it.
 var terminalBar = regexp.MustCompile(`^(\w+) +\[[#.]+\] `)
 
-// tutorial runs the commands of docs/apps.md in a shell, with ports of its own.
+// tutorial runs the commands of a page in a shell, with ports of its own.
 type tutorial struct {
 	*serverCluster
-	workDir string
-	env     []string
-	ports   *strings.Replacer
+	workDir      string
+	env          []string
+	ports        *strings.Replacer
+	unprivileged bool // if the test runs as root, its commands appear to be another user's
+}
+
+// newTutorial starts in Muster's source tree.
+func newTutorial(c *serverCluster) *tutorial {
+	t := c.t
+	tree, err := filepath.Abs("..")
+	for name, file := range map[string]string{"muster": musterBinary(), "nats": natsTool(t)} {
+		if err == nil {
+			err = os.Symlink(file, c.path(name))
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &tutorial{serverCluster: c, workDir: tree, env: []string{"PATH=" + c.dir + ":" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "XDG_CONFIG_HOME=" + c.dir}}
+}
+
+// output returns what a command prints. It must succeed.
+func (u *tutorial) output(command string) string {
+	p := u.start(command)
+	if p.waitExit(startLimit) != 0 {
+		u.t.Fatalf("$ %s\n%s", command, p.out)
+	}
+	return p.out.String()
 }
 
 func (u *tutorial) start(command string) *program {
 	p := newProgram(u.t)
 	p.cmd.Path, p.cmd.Args, p.cmd.Dir, p.cmd.SysProcAttr = "/bin/sh", []string{"sh", "-c", command}, u.workDir, &syscall.SysProcAttr{Setpgid: true}
 	p.cmd.Env, p.cmd.Stderr = append(p.cmd.Env, u.env...), p.out
+	if u.unprivileged && os.Geteuid() == 0 { // a user namespace needs no account, and keeps the files accessible
+		nobody := []syscall.SysProcIDMap{{ContainerID: 65534, HostID: 0, Size: 1}}
+		p.cmd.SysProcAttr.Cloneflags, p.cmd.SysProcAttr.UidMappings = syscall.CLONE_NEWUSER, nobody
+	}
 	p.start()
 	u.t.Cleanup(func() { _ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) })
 	return p
@@ -59,16 +88,7 @@ func (u *tutorial) run(step docCommand) {
 func TestRecipes_AppsTutorial(t *testing.T) {
 	t.Parallel()
 	c, dns, port := newServerCluster(t, 1, nodePorts(t)), freeDNSAddress(t), natstest.Ports(t, 2)
-	tree, err := filepath.Abs("..")
-	for name, file := range map[string]string{"muster": musterBinary(), "nats": natsTool(t)} {
-		if err == nil {
-			err = os.Symlink(file, c.path(name))
-		}
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	u := &tutorial{serverCluster: c, workDir: tree, env: []string{"PATH=" + c.dir + ":" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "XDG_CONFIG_HOME=" + c.dir}}
+	u := newTutorial(c)
 	u.ports = strings.NewReplacer("127.0.0.1:4222 --store", c.hosts[0]+" --http 127.0.0.1:0 --store", "127.0.0.1:4222", c.hosts[0], "127.0.0.1:8053", dns,
 		"8080", fmt.Sprint(port), " demo/", " "+c.path("demo")+"/", "ipam.yaml demo", "ipam.yaml "+c.path("demo"))
 	for _, hive := range []string{"h1", "h2", "h3", "h4"} {

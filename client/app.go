@@ -58,6 +58,17 @@ func (c AppCalls) Resume(ctx context.Context, app string) (*wire.AppChanged, err
 	return call[wire.AppChanged](ctx, c.f, "resume", nil, app)
 }
 
+// Run has a command run once, with the app's files and secrets. Poll [AppCalls.Status] for its outcome, and
+// read its output with [DeclareCalls.Logs]. Each call starts another run, so use [WithRequestID] to retry.
+func (c AppCalls) Run(ctx context.Context, app string, body wire.AppRunStart) (*wire.AppRunChanged, error) {
+	return call[wire.AppRunChanged](ctx, c.f, "run", body, app)
+}
+
+// Cancel has a run stopped, or gives it up if its hive does not reply.
+func (c AppCalls) Cancel(ctx context.Context, app string, body wire.AppRunCancel) (*wire.AppRunChanged, error) {
+	return call[wire.AppRunChanged](ctx, c.f, "cancel", body, app)
+}
+
 // Remove sets an app's agents offline, and then deletes the app. The agents keep their data.
 func (c AppCalls) Remove(ctx context.Context, app string, body wire.AppRemove) (*wire.AppChanged, error) {
 	return call[wire.AppChanged](ctx, c.f, "remove", body, app)

@@ -23,18 +23,19 @@ const (
 
 // AppRun describes one run of an app.
 type AppRun struct {
-	Run      int       `json:"run"` // its number
-	Kind     string    `json:"kind" jsonschema:"enum=release,enum=schedule,enum=command"`
-	State    string    `json:"state" jsonschema:"enum=pending,enum=running,enum=succeeded,enum=failed,enum=unknown,enum=missed"`
-	Version  int       `json:"version"`
-	Hive     string    `json:"hive"`
-	Created  time.Time `json:"created"`
-	Ended    time.Time `json:"ended,omitzero"`     // when Muster stopped following it
-	ExitCode *int      `json:"exit_code,omitzero"` // 128 plus its number if a signal ended the command
-	By       string    `json:"by,omitzero"`
-	Command  []string  `json:"command,omitempty"` // empty for the command of a scheduled app
-	Detail   string    `json:"detail"`            // what it waits for, or why it has not succeeded
-	ID       string    `json:"id"`                // see [LogQuery.Run]
+	Run       int       `json:"run"` // its number
+	Kind      string    `json:"kind" jsonschema:"enum=release,enum=schedule,enum=command"`
+	State     string    `json:"state" jsonschema:"enum=pending,enum=running,enum=succeeded,enum=failed,enum=unknown,enum=missed"`
+	Version   int       `json:"version"`
+	Hive      string    `json:"hive"`
+	Created   time.Time `json:"created"`
+	Ended     time.Time `json:"ended,omitzero"`     // when Muster stopped following it
+	ExitCode  *int      `json:"exit_code,omitzero"` // 128 plus its number if a signal ended the command
+	Cancelled bool      `json:"cancelled,omitzero"` // it has failed because it was stopped
+	By        string    `json:"by,omitzero"`
+	Command   []string  `json:"command,omitempty"` // empty for the command of a scheduled app
+	Detail    string    `json:"detail"`            // what it waits for, or why it has not succeeded
+	ID        string    `json:"id"`                // see [LogQuery.Run]
 }
 
 // AppRunStart is the request body of app.run.
@@ -79,8 +80,9 @@ const (
 
 // RunReply is a hive's state of a run.
 type RunReply struct {
-	State    string `json:"state"`
-	Prepared bool   `json:"prepared,omitzero"` // with [RunPending]
-	ExitCode *int   `json:"exit_code,omitzero"`
-	Detail   string `json:"detail,omitzero"`
+	State     string `json:"state"`
+	Prepared  bool   `json:"prepared,omitzero"` // with [RunPending]
+	ExitCode  *int   `json:"exit_code,omitzero"`
+	Cancelled bool   `json:"cancelled,omitzero"`
+	Detail    string `json:"detail,omitzero"`
 }

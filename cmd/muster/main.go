@@ -21,6 +21,7 @@ import (
 	"muster/cmd/muster/internal/admin"
 	"muster/cmd/muster/internal/apply"
 	"muster/cmd/muster/internal/discover"
+	"muster/cmd/muster/internal/drain"
 	"muster/cmd/muster/internal/function"
 	"muster/cmd/muster/internal/hivelist"
 	"muster/cmd/muster/internal/scaffold"
@@ -65,10 +66,11 @@ type commands struct {
 	Man        manual.Man        `cmd:"" help:"Print the manual page."`
 }
 
-// hiveCommands holds the daemon `muster hive` and the command `muster hive list`.
+// hiveCommands holds the daemon `muster hive` and the commands for operators.
 type hiveCommands struct {
-	Run  edge.Hive        `cmd:"" default:"withargs" hidden:"" help:"Run on a hive (the default for muster hive)."`
-	List hivelist.Command `cmd:"" help:"List the hives with their state, version and labels."`
+	Run   edge.Hive        `cmd:"" default:"withargs" hidden:"" help:"Run on a hive (the default for muster hive)."`
+	List  hivelist.Command `cmd:"" help:"List the hives with their state, version and labels."`
+	Drain drain.Command    `cmd:"" help:"Take a hive out of service, or return it with --undo."`
 }
 
 func main() {

@@ -39,6 +39,8 @@ func (h *Hive) prepareRun(ctx context.Context, app string, q wire.RunRequest, ca
 	var spec agentconfig.Spec
 	if q.Kind != wire.RunRelease {
 		spec, l.Dir, l.Env, err = h.runner.PrepareRun(ctx, app, isInUse, cache, h.source)
+	} else if q.Config == "" {
+		err = errors.New("its version was superseded or withdrawn")
 	} else if spec, err = agentconfig.Parse(q.Config); err == nil {
 		l.Dir, l.Env, err = h.runner.PrepareRelease(ctx, app, spec, cache, h.source)
 	}

@@ -56,6 +56,7 @@ func New(deps Deps) runtime.Function {
 		f.cache.Store(newFleet(deps.Bus))
 	}
 	asks := []runtime.Ask{{Function: wire.Declare, Subject: wire.Subject(wire.Declare, "apply", "*")}, {Function: wire.File, Subject: wire.Subject(wire.File, "status", "*")}}
+	asks = append(asks, runtime.Ask{Function: wire.Hive, Subject: wire.HiveRun("*", "*"), Added: true})
 	for _, op := range []string{"start", "status", "return", "cancel", "remove"} {
 		asks = append(asks, runtime.Ask{Function: wire.Rollout, Subject: wire.Subject(wire.Rollout, op, "*")})
 	}
@@ -69,7 +70,8 @@ func New(deps Deps) runtime.Function {
 			{Bucket: spec.Apps, Writes: true, Index: true}, {Bucket: spec.Secrets},
 			{Bucket: spec.Wanted, Index: true}, {Bucket: spec.Labels, Index: true}, {Bucket: spec.Reported, Index: true},
 		},
-		Asks: asks, Tasks: []func(context.Context){f.run, f.evictIdleFleet}, Preferred: f.preferred.Store,
+		Hears: []spec.Subscription{{Subject: wire.HiveReply("*", "*")}},
+		Asks:  asks, Tasks: []func(context.Context){f.run, f.evictIdleFleet}, Preferred: f.preferred.Store,
 		Glance:       &spec.StatusSection{Title: "apps", More: "muster app list", Ops: []string{"list", "status"}, Optional: true, Look: summarize},
 		Gauges:       []spec.Gauge{f.stateGauge()},
 		AfterRestore: f.pauseAll,
@@ -79,7 +81,7 @@ func New(deps Deps) runtime.Function {
 			}, f.list),
 			runtime.NewOp[struct{}, wire.AppStatus](runtime.Op{
 				Name: "status", Description: "shows an app's versions, hives and recent changes", IDs: app, Codes: []wire.Code{wire.AppNotFound, wire.CorruptRecord},
-				Command: spec.Command{Examples: []string{"web"}, Omit: []string{"config", "config_hash", "counts"}},
+				Command: spec.Command{Examples: []string{"web"}, Omit: []string{"config", "config_hash", "counts", "id"}},
 			}, f.status),
 			runtime.NewOp[wire.AppApply, wire.AppPlan](runtime.Op{
 				Name: "plan", Description: "shows what apply would do", IDs: app, Command: spec.Command{Hidden: true}, // see muster apply --diff
@@ -109,6 +111,14 @@ func New(deps Deps) runtime.Function {
 				Name: "remove", Description: "sets the app's agents offline, keeps their data, and deletes the app", IDs: app, Changes: true, Codes: writeCodes(),
 				Command: spec.Command{Examples: []string{"web"}, Help: map[string]string{"owner": "Fail unless the app has this owner."}},
 			}, f.remove),
+			runtime.NewOp[wire.AppRunStart, wire.AppRunChanged](runtime.Op{
+				Name: "run", Description: "runs a command once, with the app's files and secrets", IDs: app, Changes: true, NoTrigger: true, Added: true,
+				Codes: writeCodes(wire.AppNotFound), Command: spec.Command{Hidden: true}, // see muster app run
+			}, f.startRun),
+			runtime.NewOp[wire.AppRunCancel, wire.AppRunChanged](runtime.Op{
+				Name: "cancel", Description: "stops a run, or gives it up if its hive does not reply", IDs: app, Changes: true, NoTrigger: true, Added: true,
+				Codes: writeCodes(wire.AppNotFound), Command: spec.Command{Hidden: true}, // see muster app cancel
+			}, f.cancelRun),
 		},
 	}
 }
@@ -145,7 +155,7 @@ func (f *function) apply(ctx context.Context, r *runtime.Request[wire.AppApply])
 	}
 	// The checks run in the update, so that a retry gets the first outcome even if they would now fail.
 	return f.update(ctx, r.IDs[0], r.Origin, func(a *machine.App, c machine.Caller) error {
-		pinned, err := f.preparer(ctx)(r.Body.Config)
+		pinned, err := f.preparer(ctx)(machine.WithSchedule(r.Body))
 		if err != nil {
 			return err
 		}
@@ -159,7 +169,7 @@ func (f *function) plan(ctx context.Context, r *runtime.Request[wire.AppApply]) 
 	if err := machine.Check(name, r.Body); err != nil {
 		return nil, err
 	}
-	pinned, err := f.pin(ctx, r.Body.Config)
+	pinned, err := f.pin(ctx, machine.WithSchedule(r.Body))
 	if err != nil {
 		return nil, err
 	}
@@ -247,9 +257,9 @@ func (f *function) resume(ctx context.Context, r *runtime.Request[struct{}]) (an
 		if !a.Exists() {
 			return machine.NotFound(r.IDs[0])
 		}
-		if !a.Paused && a.Run != nil {
-			if all, _ := f.readRollouts(ctx, []string{a.Run.Name}); all[a.Run.Name].State == wire.RolloutPaused { // only a hint
-				return wire.Errorf(wire.AppState, "only the app's rollout is paused; run: muster rollout resume %s", a.Run.Name)
+		if !a.Paused && a.Rollout != nil {
+			if all, _ := f.readRollouts(ctx, []string{a.Rollout.Name}); all[a.Rollout.Name].State == wire.RolloutPaused { // only a hint
+				return wire.Errorf(wire.AppState, "only the app's rollout is paused; run: muster rollout resume %s", a.Rollout.Name)
 			}
 		}
 		return a.Resume(f.preparer(ctx), c)

@@ -49,6 +49,7 @@ type hive struct {
 	labels         map[string]string // nil if they are missing or unreadable
 	labelsRevision uint64
 	labelsCorrupt  bool
+	drained        bool
 
 	report *report // nil if there is none
 }
@@ -80,6 +81,7 @@ type agentDetails struct {
 	starting, held    bool
 	restarts, crashes int
 	lastExit, notice  string
+	goneAddress       string
 }
 
 func newFleet(bus *runtime.Bus) *fleetCache {
@@ -172,12 +174,12 @@ func (f *fleetCache) describe(raw []byte) *describedConfig {
 }
 
 func setLabels(h *hive, r wire.Revision) {
-	if h.labels, h.labelsRevision, h.labelsCorrupt = nil, 0, false; r.Absent() {
+	if h.labels, h.labelsRevision, h.labelsCorrupt, h.drained = nil, 0, false, false; r.Absent() {
 		return
 	}
 	record, err := fleet.DecodeLabels(r.Value)
 	if h.labelsRevision, h.labelsCorrupt = r.Revision, err != nil; err == nil {
-		h.labels = record.Labels
+		h.labels, h.drained = record.Labels, record.Drain != nil
 	}
 }
 
@@ -200,7 +202,7 @@ func (f *fleetCache) setReport(h *hive, r wire.Revision) {
 		details := agentDetails{name: name, starting: a.Starting, held: a.Held}
 		if a.Observed != nil {
 			details.restarts, details.crashes, details.lastExit, details.notice = a.Restarts, a.Crashes, shorten(a.LastExit), shorten(a.Notice)
-			if a.Since != nil {
+			if details.goneAddress = shorten(a.GoneAddress); a.Since != nil {
 				agent.StateAge = max(decoded.ReportedAt.Sub(*a.Since).Milliseconds(), 0)
 			}
 		}
@@ -240,7 +242,7 @@ func (f *fleetCache) observe(app string, selector machine.Selector, rollouts map
 			continue
 		}
 		observed := machine.Hive{Name: h.name, Labels: labels, LabelsUnreadable: labelsCorrupt, Revision: h.revision, Unreadable: h.unreadable}
-		if at >= 0 {
+		if observed.Drained = h.drained && h.labelsRevision > h.removedLabels; at >= 0 {
 			observed.State, observed.Config, observed.Unreadable = agent.State, h.entries[at].config.Config, agent.State == ""
 			observed.DeclaredFor = now.Sub(time.Unix(0, h.entries[at].since))
 		}
@@ -275,5 +277,6 @@ func (r *report) describe(h *machine.Hive, name string, want fleet.Declared, now
 	if i := slices.IndexFunc(r.details, func(d agentDetails) bool { return d.name == name }); i >= 0 {
 		d := r.details[i]
 		h.Starting, h.Held, h.Restarts, h.Crashes, h.LastExit, h.Notice = d.starting, d.held, d.restarts, d.crashes, d.lastExit, d.notice
+		h.GoneAddress = d.goneAddress
 	}
 }

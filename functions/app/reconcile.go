@@ -163,7 +163,7 @@ func (f *function) execute(ctx context.Context, e entry, d machine.Decision) (ti
 	if problem = cmp.Or(f.writeHives(ctx, e.name, d.Writes), problem); problem != nil {
 		d.Recheck = errorPause
 	}
-	if ctx.Err() != nil { // a request that was cut short is no problem of the app
+	if f.pollRuns(ctx, e.name, d.Runs, next); ctx.Err() != nil { // a request that was cut short is no problem of the app
 		return errorPause, nil //nolint:nilerr // see above
 	}
 	return d.Recheck, f.save(ctx, e, withProblem(next, problem))

@@ -37,8 +37,8 @@ func (f *function) status(ctx context.Context, r *runtime.Request[struct{}]) (an
 
 func (f *function) describe(ctx context.Context, cache *fleetCache, name string, a *machine.App) wire.AppStatus {
 	var rollouts map[string]wire.RolloutStatus
-	if a.Run != nil {
-		rollouts, _ = f.readRollouts(ctx, []string{a.Run.Name}) // the reconcile loop records a failure as the app's problem
+	if a.Rollout != nil {
+		rollouts, _ = f.readRollouts(ctx, []string{a.Rollout.Name}) // the reconcile loop records a failure as the app's problem
 	}
 	return machine.Status(a, cache.observe(name, a.Select, rollouts, f.catalog.latestRestore(), f.now()))
 }

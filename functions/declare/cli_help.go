@@ -66,5 +66,6 @@ var (
 	labelCommand   = spec.Command{
 		Examples: []string{"h1 --labels zone=b,disk=ssd --remove old", "--hives h1,h2 --labels zone=b"},
 		Help:     map[string]string{"labels": "Labels to set. Other labels are unchanged.", "remove": "Keys of labels to remove."},
+		Without:  []string{"drain", "undrain"}, // see muster hive drain
 	}
 )

@@ -55,11 +55,8 @@ func newFleetIndex(deps Deps) *fleetIndex {
 	fi.reports.AtRest = backgroundSyncHives / uint64(wire.ReportEvery/time.Second) // writes per second
 	if deps.Labels != nil {
 		fi.labels = index.New(deps.Labels, func(r wire.Revision) {
-			if record, err := fleet.DecodeLabels(r.Value); err == nil {
-				fi.census.Label(r, record.Labels, true) // true: the value is readable
-			} else {
-				fi.census.Label(r, nil, false) // unreadable or deleted
-			}
+			record, _ := fleet.DecodeLabels(r.Value) // nil if it is unreadable or deleted
+			fi.census.SetLabels(r, record)
 		})
 	}
 	return fi

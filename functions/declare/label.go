@@ -1,10 +1,12 @@
 package declare
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/go-json-experiment/json"
@@ -43,7 +45,7 @@ func (f *function) label(ctx context.Context, r *spec.Request[wire.Label]) (any,
 	if err != nil {
 		return nil, err
 	}
-	return wire.Labelled{Hive: r.IDs[0], Revision: result.Revision, Changed: result.Changed, Labels: result.Doc.Labels}, nil
+	return wire.Labelled{Hive: r.IDs[0], Revision: result.Revision, Changed: result.Changed, Labels: result.Doc.Labels, Drain: result.Doc.Drain}, nil
 }
 
 // checkLabelNames checks that all keys and values of labels are valid names. field is the path of
@@ -61,6 +63,11 @@ func checkLabelNames(field string, labels map[string]string) error {
 }
 
 func checkLabel(l wire.Label) error {
+	if l.Drain != nil && l.Undrain {
+		return wire.Invalid("undrain", "drain and undrain cannot be combined")
+	} else if l.Drain != nil && slices.ContainsFunc(l.Drain.Agents, func(name string) bool { return !wire.ValidName(name) }) {
+		return wire.Invalid("drain.agents", "the names in drain.agents must match %s", wire.NamePattern)
+	}
 	if err := checkLabelNames("labels", l.Labels); err != nil {
 		return err
 	}
@@ -88,8 +95,16 @@ func relabel(r *fleet.Labels, request wire.Label) (changed bool, err error) {
 	if len(next) > max(wire.LabelsMax, len(r.Labels)) {
 		return false, wire.Invalid("labels", "the hive would have %d labels, the limit is %d", len(next), wire.LabelsMax)
 	}
-	changed = !maps.Equal(next, r.Labels)
-	r.Labels = next
+	drain := r.Drain
+	if request.Undrain {
+		drain = nil
+	} else if request.Drain != nil {
+		agents := slices.Concat(cmp.Or(drain, &wire.Drain{}).Agents, request.Drain.Agents)
+		slices.Sort(agents)
+		drain = &wire.Drain{Agents: slices.Compact(agents)}
+	}
+	changed = !maps.Equal(next, r.Labels) || !reflect.DeepEqual(drain, r.Drain)
+	r.Labels, r.Drain = next, drain
 	return changed, nil
 }
 

@@ -22,6 +22,8 @@ func (f *function) logs(ctx context.Context, r *spec.Request[wire.LogQuery]) (an
 		return nil, wire.Errorf(wire.Unavailable, "this replica is not configured to reach hives")
 	case q.Tail != nil && *q.Tail < 0:
 		return nil, wire.Invalid("tail", "tail must not be negative")
+	case q.Run != "" && q.Failed:
+		return nil, wire.Invalid("run", "run cannot be combined with failed")
 	case q.After != "" && (q.Failed || q.Tail != nil):
 		return nil, wire.Invalid("after", "after cannot be combined with tail or failed")
 	}
@@ -29,7 +31,7 @@ func (f *function) logs(ctx context.Context, r *spec.Request[wire.LogQuery]) (an
 	if err != nil {
 		return nil, err
 	}
-	if err := f.checkHasLogs(ctx, hive, name, report); err != nil {
+	if err := f.checkHasLogs(ctx, hive, name, q.Run != "", report); err != nil {
 		return nil, err
 	}
 	if age := f.now().Sub(arrived); age > wire.ReportStale {
@@ -47,11 +49,15 @@ func (f *function) logs(ctx context.Context, r *spec.Request[wire.LogQuery]) (an
 
 // checkHasLogs rejects a mistyped name, and a hive of a release without logs. report is nil if the
 // hive has never reported.
-func (f *function) checkHasLogs(ctx context.Context, hive, name string, report *wire.Report) error {
-	if report != nil && !slices.Contains(report.Features, wire.FeatureFiles) { // the same release added both
+func (f *function) checkHasLogs(ctx context.Context, hive, name string, ofRun bool, report *wire.Report) error {
+	feature := wire.FeatureFiles // the same release added logs
+	if ofRun {
+		feature = wire.FeatureRuns
+	}
+	if report != nil && !slices.Contains(report.Features, feature) {
 		return wire.Invalid("hive", "upgrade hive %s: its release cannot send logs", hive)
 	}
-	if report != nil && report.Agents[name].State != "" {
+	if report != nil && (ofRun || report.Agents[name].State != "") {
 		return nil
 	}
 	declaration, err := f.declarations.View(ctx, hive)

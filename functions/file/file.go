@@ -44,6 +44,7 @@ type function struct {
 	bucket  *runtime.Bucket
 	records *store.Store[*record]
 	holders references.Holders
+	access  *references.Authorizer
 	log     *slog.Logger
 	reads   *semaphore.Weighted // limits the chunks that are being read for hives
 }
@@ -60,6 +61,7 @@ func newFunction(deps Deps) *function {
 			Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted), Reports: bus.Bucket(spec.Reported),
 			Deployments: deps.Deployments,
 		}
+		f.access = references.NewAuthorizer(f.holders.Apps, f.holders.Declarations)
 	}
 	return f
 }
@@ -197,7 +199,7 @@ func (f *function) fetch(ctx context.Context, r *runtime.Request[struct{}]) (any
 	if err != nil {
 		return nil, err
 	}
-	if err := references.CheckDeclared(ctx, f.holders.Declarations, hive, digest); err != nil {
+	if err := f.access.Check(ctx, hive, digest); err != nil {
 		return nil, err
 	}
 	file, err := f.read(ctx, digest)

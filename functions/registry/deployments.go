@@ -35,16 +35,18 @@ func (r *registry) deploymentOps() []runtime.Op {
 	}
 	grant, logs := op("grant", "replace the grants of a hosted function", true), op("logs", "show what a hosted function has printed", false)
 	grant.Private, logs.Restricted = true, true
-	ops := []runtime.Op{
+	show := runtime.NewOp[struct{}, wire.Deployment](op("deployment", "show a hosted function's versions, and its state on each node", false), r.deployment)
+	// A replica of muster serve must fit in 200 subscriptions. It hosts nothing, and this op says so.
+	if r.bus != nil && r.nodes == nil {
+		return []runtime.Op{show}
+	}
+	return []runtime.Op{
 		runtime.NewOp[wire.DeployFunction, wire.DeploymentChange](op("deploy", "have the nodes verify and serve a stored module", true), r.deploy),
 		runtime.NewOp[wire.RollBackFunction, wire.DeploymentChange](op("rollback", "have the nodes serve an earlier version of a function", true), r.rollBack),
-		runtime.NewOp[struct{}, wire.Deployment](op("deployment", "show a hosted function's versions, and its state on each node", false), r.deployment),
+		show,
 		runtime.NewOp[wire.FunctionLogQuery, wire.FunctionLogs](logs, r.logs),
+		runtime.NewOp[wire.FunctionGrants, wire.DeploymentChange](grant, r.grant),
 	}
-	if r.bus != nil && r.nodes == nil { // a replica of muster serve must fit in 200 subscriptions
-		return ops
-	}
-	return append(ops, runtime.NewOp[wire.FunctionGrants, wire.DeploymentChange](grant, r.grant))
 }
 
 func (r *registry) checkHosting(function string) error {

@@ -46,6 +46,7 @@ type function struct {
 	bucket  *runtime.Bucket
 	records *store.Store[*record]
 	holders references.Holders
+	access  *references.Authorizer
 	users   *references.Users
 	sealing sealing
 	log     *slog.Logger
@@ -62,6 +63,7 @@ func newFunction(deps Deps) *function {
 			Apps: bus.Bucket(spec.Apps), Rollouts: bus.Bucket(spec.Rollouts), Declarations: bus.Bucket(spec.Wanted), Reports: bus.Bucket(spec.Reported),
 			Deployments: deps.Deployments,
 		}
+		f.access = references.NewAuthorizer(f.holders.Apps, f.holders.Declarations)
 		f.users = references.NewUsers(f.holders.Apps, f.holders.Declarations)
 	}
 	return f
@@ -222,7 +224,7 @@ func (f *function) list(ctx context.Context, r *runtime.Request[wire.SecretQuery
 // fetch relies on NATS permissions: only a hive may publish to the subject with its name.
 func (f *function) fetch(ctx context.Context, r *runtime.Request[struct{}]) (any, error) {
 	hive, name, id := r.IDs[0], r.IDs[1], r.IDs[2]
-	if err := references.CheckDeclared(ctx, f.holders.Declarations, hive, references.SecretKey(name, id)); err != nil {
+	if err := f.access.Check(ctx, hive, references.SecretKey(name, id)); err != nil {
 		return nil, err
 	}
 	value, err := f.value(ctx, name, id)

@@ -92,20 +92,32 @@ func DecodeRolloutHives(value []byte) (names []string, err error) {
 
 // App is what other functions read of a record in [wire.BucketApps].
 type App struct {
-	Candidate AppVersion   `json:"candidate"`
-	Good      AppVersion   `json:"good"`
-	Previous  AppVersion   `json:"previous"`
-	Earlier   []AppVersion `json:"earlier"` // further targets for a rollback
-	Removed   bool         `json:"removed"`
-	Paused    bool         `json:"paused"`
+	Candidate AppVersion    `json:"candidate"`
+	Good      AppVersion    `json:"good"`
+	Previous  AppVersion    `json:"previous"`
+	Earlier   []AppVersion  `json:"earlier"` // further targets for a rollback
+	Removed   bool          `json:"removed"`
+	Paused    bool          `json:"paused"`
+	Runs      []wire.AppRun `json:"recent_runs"`
+}
+
+// ReleaseHive returns the hive that needs the candidate's files and secrets for its release command, or "".
+func (a *App) ReleaseHive() string {
+	for _, r := range a.Runs {
+		if r.Run == a.Candidate.ReleaseRun && r.Ended.IsZero() {
+			return r.Hive
+		}
+	}
+	return ""
 }
 
 // AppVersion is the zero value if the app has no such version.
 type AppVersion struct {
-	Number   int         `json:"version"`
-	Config   wire.Config `json:"config"`
-	Failure  string      `json:"failure"`   // of a candidate
-	RollBack bool        `json:"roll_back"` // of a candidate
+	Number     int         `json:"version"`
+	Config     wire.Config `json:"config"`
+	Failure    string      `json:"failure"`     // of a candidate
+	RollBack   bool        `json:"roll_back"`   // of a candidate
+	ReleaseRun int         `json:"release_run"` // of a candidate
 }
 
 // DecodeApp decodes and validates only the fields of [App].

@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/muster/call/form"
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/apprun"
 	"muster/cmd/muster/internal/cmdio"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -33,9 +34,9 @@ func Ops(fns []spec.Function) kong.Option {
 					"set", "timeout="+timeoutOf(op).String())...)
 				names = append(names, name)
 			}
-			if fn.Name == wire.File {
-				ops.add(reflect.TypeFor[uploadCommand](), "name", "upload", "cmd", "", "help", "Uploads a file, and prints its entry for the \"files\" of a config.")
-				names = append(names, "upload")
+			for _, c := range customCommands[fn.Name] {
+				ops.add(c.grammar, "name", c.name, "cmd", "", "help", c.help)
+				names = append(names, c.name)
 			}
 			group := ops.new()
 			for i, op := range fn.Ops {
@@ -53,6 +54,20 @@ func Ops(fns []spec.Function) kong.Option {
 		}
 		return nil
 	})
+}
+
+// customCommands holds, by function, the subcommands that do more than send one request.
+var customCommands = map[string][]struct {
+	name    string
+	grammar reflect.Type
+	help    string
+}{
+	wire.File: {{"upload", reflect.TypeFor[uploadCommand](), `Uploads a file or directory, and prints its entry for the "files" of a config.`}},
+	wire.App: {
+		{"logs", reflect.TypeFor[apprun.Logs](), "Shows the output of the app on all its hives."},
+		{"run", reflect.TypeFor[apprun.Run](), "Runs a command once, with the app's files and secrets."},
+		{"cancel", reflect.TypeFor[apprun.Cancel](), "Stops one of the app's runs."},
+	},
 }
 
 // timeoutOf returns the default of --timeout. A change gets enough time for JetStream to replace a

@@ -83,7 +83,7 @@ func (c Logs) print(std cli.Streams, logs wire.Logs) {
 
 // uploadCommand is the command `muster file upload`.
 type uploadCommand struct {
-	Path             string        `arg:"" help:"The local file."`
+	Path             string        `arg:"" help:"The local file or directory."`
 	Timeout          time.Duration `default:"4s" help:"Deadline for each request."`
 	connection.Flags `group:"Connection:"`
 }
@@ -105,6 +105,10 @@ func (c *uploadCommand) Run(ctx context.Context, std cli.Streams) error {
 	if err := ship.Upload(ctx, client.Request, []ship.File{file}, progress.NewPainter(std.Err)); err != nil {
 		return err
 	}
-	fmt.Fprintf(std.Out, "{\"sha256\":%q,\"size\":%d}\n", file.SHA256, file.Size)
+	directory := ""
+	if file.Directory {
+		directory = `,"directory":true`
+	}
+	fmt.Fprintf(std.Out, "{\"sha256\":%q,\"size\":%d%s}\n", file.SHA256, file.Size, directory)
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 
+	"muster/internal/fleet"
 	"muster/wire"
 )
 
@@ -43,6 +44,7 @@ type labels struct {
 	tokens     string // all labels, each formatted by labelToken, concatenated
 	storedAt   int64  // when the labels were stored, in Unix ns
 	unreadable bool   // the stored labels cannot be decoded
+	drained    bool
 }
 
 // labelToken formats one label. The surrounding spaces make a substring search match whole labels
@@ -96,13 +98,23 @@ func (c *Census) Declare(r wire.Revision, d Declaration) {
 	})
 }
 
-// Label records the latest revision r of a hive's labels. all holds the decoded labels, and
-// readable is false if the value of r could not be decoded.
+// Label is like [Census.SetLabels], for a hive that is not drained.
 func (c *Census) Label(r wire.Revision, all map[string]string, readable bool) {
+	record := &fleet.Labels{LabelRecord: wire.LabelRecord{Labels: all}}
+	if !readable {
+		record = nil
+	}
+	c.SetLabels(r, record)
+}
+
+// SetLabels records the latest revision r of a hive's labels. record is nil if r could not be decoded.
+func (c *Census) SetLabels(r wire.Revision, record *fleet.Labels) {
 	var l *labels
-	if !r.Absent() && (len(all) > 0 || !readable) { // removing the last label leaves an empty record
-		l = &labels{storedAt: r.Time.UnixNano(), unreadable: !readable}
-		for key, value := range all {
+	if !r.Absent() && record == nil {
+		l = &labels{storedAt: r.Time.UnixNano(), unreadable: true}
+	} else if !r.Absent() && (len(record.Labels) > 0 || record.Drain != nil) { // removing the last label leaves an empty record
+		l = &labels{storedAt: r.Time.UnixNano(), drained: record.Drain != nil}
+		for key, value := range record.Labels {
 			if wire.ValidName(key) && wire.ValidName(value) { // a selector cannot name any other label
 				l.tokens += labelToken(key, value)
 			}

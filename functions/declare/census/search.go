@@ -53,6 +53,7 @@ func (h *hive) found(now int64) wire.HiveFound {
 	if h.report != nil {
 		f.LastReport, f.Version = time.Unix(0, h.report.storedAt).UTC(), h.report.version
 	}
+	f.Drained = h.labels != nil && h.labels.drained
 	f.LabelsUnreadable = h.labels != nil && h.labels.unreadable
 	switch {
 	case h.revision != 0:

@@ -22,7 +22,7 @@ func TestMalformedDeclarations_GrantAndReleaseNothing(t *testing.T) {
 		if isUp && err != nil || want == malformed.UnreadableRecord && err == nil || err == nil && strings.Contains(record, usingDB("a")) && used.Holder(key) == "" {
 			t.Errorf("%s: %v, %v", record, used, err)
 		}
-		if err := CheckDeclared(t.Context(), declarations, "h", key); (err == nil) != isUp {
+		if err := checkDeclared(t.Context(), declarations, "h", key); (err == nil) != isUp {
 			t.Errorf("%s: %v", record, err)
 		}
 	}

@@ -1,5 +1,5 @@
 // Package references tracks which files and secrets the stored configs of agents refer to. [Pin]
-// fixes the versions of secrets in a new config, [CheckDeclared] authorizes a hive's request, and
+// fixes the versions of secrets in a new config, [Authorizer] authorizes a hive's request, and
 // [Holders.Scan] finds what is still in use.
 package references
 
@@ -62,9 +62,9 @@ func IsDenied(err error) bool {
 	return err != nil && wire.AsError(err).Details["reason"] == wire.PermissionDenied
 }
 
-// CheckDeclared fails unless an agent that is declared on the hive, and is not destroyed, refers to the
-// file or secret with the given key. The error does not reveal whether that exists.
-func CheckDeclared(ctx context.Context, declarations store.Log, hive, key string) error {
+// checkDeclared fails unless an agent that is declared on the hive, and is not destroyed, refers to the
+// file or secret with the given key.
+func checkDeclared(ctx context.Context, declarations store.Log, hive, key string) error {
 	stored, err := store.Read(ctx, declarations, hive)
 	if err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"muster/cmd/muster/call/internal/document"
+	"muster/cmd/muster/internal/docfiles"
 	"muster/internal/agentconfig"
 	"muster/runtime/payload"
 	"muster/wire"
@@ -31,36 +32,18 @@ const MaxFile = 32 << 20
 // Find returns the YAML and JSON files in and below the directory path, in name order. It follows
 // symbolic links and skips hidden entries. If path is a file, Find returns it regardless of its
 // extension.
-func Find(path string) ([]string, error) { return find(path, true, map[string]bool{}) }
-
-// find implements Find. explicit is true for the path that the user gave. seen holds the real paths
-// of the directories visited so far, which guards against symbolic link cycles.
-func find(path string, explicit bool, seen map[string]bool) (files []string, err error) {
-	info, err := os.Stat(path)
-	switch {
-	case err != nil:
+func Find(path string) (files []string, err error) {
+	if info, err := os.Stat(path); err != nil {
 		return nil, err
-	case !info.IsDir() && (explicit || info.Mode().IsRegular() && (IsYAML(path) || isJSON(path))):
+	} else if !info.IsDir() {
 		return []string{path}, nil
-	case !info.IsDir():
-		return nil, nil
 	}
-	realPath, err := filepath.EvalSymlinks(path)
-	if err != nil || seen[realPath] {
+	docfiles.Walk(path, func(string) bool { return false }, func(file string, cause error) { files, err = append(files, file), cmp.Or(err, cause) })
+	if err != nil {
 		return nil, err
 	}
-	seen[realPath] = true
-	entries, err := os.ReadDir(path)
-	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), ".") {
-			nested, err := find(filepath.Join(path, e.Name()), false, seen)
-			if err != nil {
-				return nil, err
-			}
-			files = append(files, nested...)
-		}
-	}
-	return files, err
+	slices.SortFunc(files, docfiles.Compare)
+	return files, nil
 }
 
 func isJSON(file string) bool { return strings.EqualFold(filepath.Ext(file), ".json") }
@@ -133,7 +116,7 @@ func (o origin) location(path string) string {
 	return fmt.Sprintf("%s:%d", o.file, o.Line(path))
 }
 
-// entry is the schema of a document. It has either the fields of a hive or the last four, those of an app.
+// entry is the schema of a document. It has either the fields of a hive or those of an app.
 type entry struct {
 	Hive       string                 `json:"hive"`
 	Agents     map[string]*wire.Agent `json:"agents"`
@@ -143,10 +126,13 @@ type entry struct {
 	Reply      string                 `json:"reply"`       // selects the reply format in a request; accepted but ignored here
 	Labels     map[string]*string     `json:"labels"`
 
-	App     string            `json:"app"`
-	Select  map[string]string `json:"select"`
-	Config  wire.Config       `json:"config"`
-	Rollout wire.AppRollout   `json:"rollout"`
+	App      string            `json:"app"`
+	Select   map[string]string `json:"select"`
+	Config   wire.Config       `json:"config"`
+	Rollout  wire.AppRollout   `json:"rollout"`
+	Release  []string          `json:"release" numbers:"as text"`
+	Schedule string            `json:"schedule,omitzero"`
+	MaxHives *int              `json:"max_hives"`
 }
 
 // add validates one document and adds it to s.
@@ -160,7 +146,7 @@ func (s Set) add(d origin) *wire.Error {
 	if reflect.ValueOf(e).IsZero() {
 		return nil
 	}
-	if e.App != "" || e.Select != nil || e.Config != "" || !reflect.ValueOf(e.Rollout).IsZero() {
+	if e.App != "" || e.Select != nil || e.Config != "" || !reflect.ValueOf(e.Rollout).IsZero() || e.Release != nil || e.Schedule != "" || e.MaxHives != nil {
 		return s.addApp(e, d)
 	}
 	return s.Hives.add(e, d)

@@ -36,7 +36,7 @@ func (s Set) addApp(e entry, d origin) *wire.Error {
 	case earlier != nil:
 		return wire.Invalid("app", "app %s is also defined in %s", e.App, earlier.Place("app"))
 	}
-	s.Apps[e.App] = &App{wire.AppApply{Select: e.Select, Config: e.Config, Rollout: e.Rollout}, d}
+	s.Apps[e.App] = &App{wire.AppApply{Select: e.Select, Config: e.Config, Rollout: e.Rollout, Release: e.Release, Schedule: e.Schedule, MaxHives: e.MaxHives}, d}
 	return nil
 }
 

@@ -84,6 +84,11 @@ func (c Apply) Run(ctx context.Context, std cli.Streams) error {
 	if err != nil {
 		return err
 	}
+	if err := checkServices(ctx, client, set, hooks); err != nil {
+		return err
+	} else if err := respectDrains(ctx, client, std.Err, set.Hives); err != nil {
+		return err
+	}
 	plans, err := planAll(ctx, client, set.Hives, false) // false: send dry-run requests to get the diffs
 	// client.Denied is a context that is cancelled when NATS denies a request for lack of
 	// permission, after which the client sends nothing more. Read-only users may not send dry-run

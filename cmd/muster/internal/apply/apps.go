@@ -49,7 +49,7 @@ func (c Apply) planApps(ctx context.Context, client *caller.Client, set manifest
 		p := &appPlan{body: app.Body, relabels: changesLabels}
 		p.body.Owner, p.body.Prune = *cmp.Or(c.Owner, new("")), prune
 		err := client.Request(ctx, wire.Subject(wire.App, "plan", name), p.body, &p.AppPlan)
-		if err == nil && p.changesSelector() && p.Hives == 0 && p.Unselected > 0 && !changesLabels {
+		if err == nil && p.changesSelector() && p.Hives+p.HeldBack == 0 && p.Unselected > 0 && !changesLabels {
 			err = cli.Exit(cli.Refused, wire.Invalid("select", "select matches no hive, but the app runs on %d; check the labels with muster declare search", p.Unselected))
 		}
 		if e, isReply := errors.AsType[*wire.Error](err); isReply && cmdio.ExitCodeOf(err) != cli.Unavailable {
@@ -116,11 +116,17 @@ func (p *appPlan) describe(add func(tone screen.Tone, format string, args ...any
 	if p.relabels {
 		selected = "the selected hives"
 	}
+	if p.Releases {
+		add(tone, "run the release command of version %d on one hive", p.Version)
+	}
 	switch {
 	case p.NewVersion:
 		add(tone, "roll out version %d to %s", p.Version, selected)
 	case !p.changesSelector():
 		add(tone, "run version %d on %s", p.Version, selected)
+	}
+	if p.HeldBack > 0 {
+		add(screen.Warn, "max_hives holds back %s", screen.Count(p.HeldBack, hiveID))
 	}
 	if p.changesSelector() && p.Starts > 0 {
 		add(tone, "start the agent on %s", screen.Count(p.Starts, "more hive"))

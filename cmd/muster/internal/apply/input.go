@@ -1,13 +1,12 @@
 package apply
 
 import (
+	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/internal/caller"
 	"muster/cmd/muster/internal/cmdio"
+	"muster/cmd/muster/internal/docfiles"
 	"muster/cmd/muster/internal/ship"
 	"muster/internal/agentconfig"
 	"muster/wire"
@@ -27,7 +27,8 @@ import (
 type input struct {
 	file     string
 	text     []byte
-	explicit bool // it was named with -f, and not found in a directory
+	explicit bool  // it was named with -f, and not found in a directory
+	err      error // why it could not be read
 }
 
 // hookHives finds out which hives do not fetch files and secrets. Their hooks may give those fields of a
@@ -55,11 +56,6 @@ func (c Apply) readFiles(ctx context.Context, stdin io.Reader, hooks hookHives) 
 		return set, nil, nil, err
 	}
 	set, errs := parseInputs(inputs)
-	// A directory may also hold YAML and JSON files that are meant for the agents.
-	shipped, found := shippedPaths(set), len(inputs)
-	if inputs = slices.DeleteFunc(inputs, func(in input) bool { return !in.explicit && shipped[realPath(in.file)] }); len(inputs) < found {
-		set, errs = parseInputs(inputs)
-	}
 	outside = outsideFiles(set)
 	if c.NoOutsideFiles && outside != nil {
 		for _, file := range outside {
@@ -77,26 +73,39 @@ func (c Apply) readFiles(ctx context.Context, stdin io.Reader, hooks hookHives) 
 	return set, files, outside, nil
 }
 
-func (c Apply) readInputs(ctx context.Context, stdin io.Reader) (inputs []input, err error) {
+// readInputs leaves out the YAML and JSON files that are meant for agents. It does not enter a directory
+// once it knows that to be shipped.
+func (c Apply) readInputs(ctx context.Context, stdin io.Reader) (inputs []input, _ error) {
+	shipped, seen := shippedPaths{}, map[string]bool{}
+	read := func(in input) {
+		if seen[in.file] || !in.explicit && shipped.covers(in.file) { // a file that is named twice would define its apps twice
+			return
+		} else if seen[in.file] = true; in.err == nil {
+			in.text, in.err = cmdio.ReadUpTo(ctx, in.file, stdin, manifest.MaxFile)
+		}
+		if in.err == nil && bytes.Contains(in.text, []byte("from")) {
+			in.err = shipped.add(in)
+		}
+		inputs = append(inputs, in)
+	}
 	for _, path := range c.File.Values {
-		files := []string{path}
 		if path == "" {
 			return nil, cmdio.UsageErrorf("-f is empty; check for an unset shell variable")
-		} else if path != "-" {
-			if files, err = manifest.Find(path); err != nil {
-				return nil, cmdio.ExitWithCauses(cli.Usage, cmdio.NothingChanged, err)
-			}
 		}
-		for _, file := range files {
-			// A file that is named twice would define its apps twice.
-			if slices.ContainsFunc(inputs, func(in input) bool { return len(c.File.Values) > 1 && in.file == file }) {
-				continue
-			}
-			text, err := cmdio.ReadUpTo(ctx, file, stdin, manifest.MaxFile)
-			if err != nil {
-				return nil, cmdio.ExitWithCauses(cli.Usage, cmdio.NothingChanged, err)
-			}
-			inputs = append(inputs, input{file, text, file == path})
+		first := len(inputs)
+		if info, err := os.Stat(path); path == "-" || err == nil && !info.IsDir() {
+			read(input{file: path, explicit: true})
+		} else if err != nil {
+			return nil, cmdio.ExitWithCauses(cli.Usage, cmdio.NothingChanged, err)
+		} else {
+			docfiles.Walk(path, shipped.covers, func(file string, err error) { read(input{file: file, err: err}) })
+		}
+		slices.SortFunc(inputs[first:], func(a, b input) int { return docfiles.Compare(a.file, b.file) })
+	}
+	inputs = slices.DeleteFunc(inputs, func(in input) bool { return !in.explicit && shipped.covers(in.file) })
+	for _, in := range inputs {
+		if in.err != nil {
+			return nil, cmdio.ExitWithCauses(cli.Usage, cmdio.NothingChanged, in.err)
 		}
 	}
 	return inputs, nil
@@ -108,87 +117,6 @@ func parseInputs(inputs []input) (set manifest.Set, errs []error) {
 		errs = append(errs, set.Add(cmdio.DisplayFileName(in.file), in.text)...)
 	}
 	return set, errs
-}
-
-// shippedPaths returns the real paths of the local files that the configs name.
-func shippedPaths(set manifest.Set) map[string]bool {
-	paths := map[string]bool{}
-	for _, c := range set.Configs() {
-		for _, r := range agentconfig.References(*c.Value) {
-			if r.From != nil {
-				paths[realPath(c.Resolve(*r.From))] = true
-			}
-		}
-	}
-	return paths
-}
-
-// outsideFiles describes each existing file that the configs name and that is not in or below the
-// working directory. Whoever can edit a document could otherwise upload any file of the user unnoticed.
-func outsideFiles(set manifest.Set) (outside []error) {
-	root, seen := realPath("."), map[string]bool{}
-	for _, c := range set.Configs() {
-		for _, r := range agentconfig.References(*c.Value) {
-			if r.From == nil || r.SHA256 != "" || seen[c.Resolve(*r.From)] {
-				continue
-			}
-			seen[c.Resolve(*r.From)] = true
-			path := realPath(c.Resolve(*r.From))
-			if relative, err := filepath.Rel(root, path); err == nil && filepath.IsLocal(relative) {
-				continue
-			}
-			if _, err := os.Stat(path); err == nil {
-				outside = append(outside, fmt.Errorf("%s: config.%s ships %s, which is outside the working directory", c.Place(r.Field), r.Field, path))
-			}
-		}
-	}
-	return outside
-}
-
-// realPath returns the absolute path of a file and, if the file exists, resolves its symbolic links.
-func realPath(path string) string {
-	if dir, err := os.Getwd(); err == nil && !filepath.IsAbs(path) {
-		path = dir + string(filepath.Separator) + path // Join would apply a leading ".." before the links in dir
-	}
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		return resolved
-	}
-	return path
-}
-
-// resolveFiles hashes the local files that the configs name, and checks the resulting entries.
-func resolveFiles(ctx context.Context, set manifest.Set, hooks hookHives) (files map[string]ship.File, errs []error) {
-	files = map[string]ship.File{}
-	byPath, reported := map[string]ship.File{}, map[string]bool{}
-	fail := func(c manifest.Config, field string, err error) {
-		if place := c.Place(field); !reported[place] && !hooks.has(ctx, c.Hive) { // many hives may share a config through a YAML anchor
-			reported[place], errs = true, append(errs, fmt.Errorf("%s: %w", place, err))
-		}
-	}
-	for _, c := range set.Configs() {
-		resolved := true
-		*c.Value = agentconfig.Rewrite(*c.Value, func(r *agentconfig.Reference) {
-			if r.From == nil || r.SHA256 != "" {
-				return
-			}
-			path := c.Resolve(*r.From)
-			file, known := byPath[path]
-			if !known {
-				var err error
-				if file, err = ship.Describe(ctx, path); err != nil {
-					resolved = false
-					fail(c, r.Field, fmt.Errorf("config.%s: %w", r.Field, err))
-					return
-				}
-			}
-			byPath[path], files[file.SHA256], r.SHA256, r.Size = file, file, file.SHA256, file.Size
-		})
-		_, err := agentconfig.Parse(*c.Value)
-		if invalid, ok := errors.AsType[*agentconfig.Error](err); ok && resolved && strings.HasPrefix(invalid.Field, "files") {
-			fail(c, invalid.Field, invalid)
-		}
-	}
-	return files, errs
 }
 
 // checkReferences fails if a config names a secret or a digest that is not stored. It returns those of

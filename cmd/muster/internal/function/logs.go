@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"muster/cmd/muster/cli"
+	"muster/cmd/muster/internal/caller"
 	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/internal/ship"
 	"muster/cmd/muster/screen"
@@ -38,6 +39,10 @@ func (c logs) Run(ctx context.Context, std cli.Streams) error {
 		return err
 	}
 	defer client.Close()
+	// Only this op exists on muster serve, and says that it hosts nothing. Logs need no readable record.
+	if err := client.Request(ctx, c.subject("deployment"), nil, &wire.Deployment{}); caller.HasCode(err, wire.InvalidRequest) {
+		return plain(err)
+	}
 	var last wire.FunctionLogs
 	for isFirst, failing := true, false; ; isFirst = false {
 		var reply wire.FunctionLogs

@@ -99,6 +99,9 @@ func (h hive) stateCell(now time.Time) screen.Cell {
 	if !h.Since.IsZero() {
 		cell.Text += " for " + screen.Age(now.Sub(h.Since))
 	}
+	if h.Drained {
+		cell.Text += ", drained"
+	}
 	if h.Error != "" && cell.Tone != screen.Bad {
 		cell.Text, cell.Tone = cell.Text+", needs attention", screen.Bad
 	}

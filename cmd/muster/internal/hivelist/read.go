@@ -29,6 +29,7 @@ type hive struct {
 	Version    string            `json:"version,omitzero"`
 
 	LabelsUnreadable bool `json:"labels_unreadable,omitzero"`
+	Drained          bool `json:"drained,omitzero"`
 }
 
 const unknown = "unknown"

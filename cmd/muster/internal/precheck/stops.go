@@ -43,6 +43,7 @@ type Relabelling struct {
 	Changes map[string]map[string]LabelChange // by hive and key
 	// Selectors holds the new selectors of the apps that change along with the labels.
 	Selectors map[string]map[string]string
+	Drain     string // a hive that leaves all apps
 }
 
 // MayStop reports whether any label loses its value. Adding a label stops nothing.
@@ -70,7 +71,7 @@ func (r Relabelling) split(app wire.AppStatus, labels map[string]map[string]stri
 		}
 		switch {
 		case !matchesAny(selectors, labels[hive]):
-		case matchesAny(selectors, after):
+		case matchesAny(selectors, after) && hive != r.Drain:
 			stays = append(stays, hive)
 		default:
 			leaves = append(leaves, hive)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -131,7 +132,10 @@ func (f *Follower) stateOf(ctx context.Context, s wire.AppStatus) progress.State
 
 // explain prints, once, on which hives the version has failed, and the end of a failed run's output.
 func (f *Follower) explain(ctx context.Context, s wire.AppStatus) {
-	if f.explained || len(s.Failures) == 0 || len(s.Versions) == 0 || s.Versions[0].State == "withdrawn" || s.State == wire.AppUpdating || f.Version != 0 && s.Version != f.Version {
+	release := slices.IndexFunc(s.Runs, func(r wire.AppRun) bool {
+		return r.Kind == wire.RunRelease && r.Version == s.Version && r.State == wire.RunFailed && r.ExitCode != nil
+	})
+	if f.explained || len(s.Failures) == 0 && release < 0 || len(s.Versions) == 0 || s.Versions[0].State == "withdrawn" || s.State == wire.AppUpdating || f.Version != 0 && s.Version != f.Version {
 		return
 	}
 	f.explained = true
@@ -139,11 +143,18 @@ func (f *Follower) explain(ctx context.Context, s wire.AppStatus) {
 	for _, h := range s.Failures {
 		fmt.Fprintf(f.Out, "version %d on %s: %s\n", s.Version, screen.Safe(h.Hive), screen.Safe(h.Error))
 	}
+	if release >= 0 {
+		f.printOutput(ctx, "release command", s.Runs[release].Hive, wire.LogQuery{Tail: new(failedLines), Run: s.Runs[release].ID})
+	} else {
+		f.printOutput(ctx, "failed run", s.Failures[0].Hive, wire.LogQuery{Tail: new(failedLines), Failed: true, ConfigHash: s.Versions[0].ConfigHash})
+	}
+}
+
+func (f *Follower) printOutput(ctx context.Context, what, hive string, query wire.LogQuery) {
 	var logs wire.Logs
-	hive, query := s.Failures[0].Hive, wire.LogQuery{Tail: new(failedLines), Failed: true, ConfigHash: s.Versions[0].ConfigHash}
 	// The output is optional: the hive may be silent, or the user may not read logs.
 	if wire.ValidName(hive) && f.request(ctx, wire.Subject(wire.Declare, "logs", hive, f.App), query, &logs) == nil && logs.Text != "" {
-		fmt.Fprintf(f.Out, "the failed run on %s ended with:\n", hive)
+		fmt.Fprintf(f.Out, "the %s on %s ended with:\n", what, hive)
 		for line := range strings.Lines(screen.SafeLines(logs.Text)) {
 			fmt.Fprintln(f.Out, "  |", strings.TrimSuffix(line, "\n"))
 		}

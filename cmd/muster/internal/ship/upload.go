@@ -43,20 +43,23 @@ func isTransient(err error) bool {
 	return !ok || e.Code == cli.Unavailable
 }
 
-// File is a local file.
+// File is a local file, or the archive of a local directory.
 type File struct {
 	Path, SHA256 string
 	Size         int64
+	Directory    bool
 }
 
-// Describe reads a file to compute its digest.
+// Describe reads a file or directory to compute its digest.
 func Describe(ctx context.Context, path string) (File, error) {
 	info, err := os.Stat(path) // opening a named pipe would block
 	switch {
 	case err != nil:
 		return File{}, fmt.Errorf("cannot read %s: %w", path, errors.Unwrap(err))
+	case info.IsDir():
+		return describeDirectory(ctx, path)
 	case !info.Mode().IsRegular():
-		return File{}, fmt.Errorf("%s is not a regular file; name each file, or ship an archive", path)
+		return File{}, fmt.Errorf("%s is neither a regular file nor a directory", path)
 	case info.Size() > wire.FileMax:
 		return File{}, fmt.Errorf("%s has %d bytes, the limit is %d", path, info.Size(), wire.FileMax)
 	}
@@ -68,7 +71,7 @@ func Describe(ctx context.Context, path string) (File, error) {
 	defer context.AfterFunc(ctx, func() { _ = f.Close() })() // ends the copy
 	sum := sha256.New()
 	size, err := io.Copy(sum, f)
-	return File{path, hex.EncodeToString(sum.Sum(nil)), size}, err
+	return File{path, hex.EncodeToString(sum.Sum(nil)), size, false}, err
 }
 
 const (
@@ -97,10 +100,15 @@ func Upload(ctx context.Context, request Request, files []File, display *progres
 	return nil
 }
 
-func upload(ctx context.Context, request Request, file File, display *progress.Painter) error {
-	f, err := os.Open(file.Path)
-	if err != nil {
-		return err
+func upload(ctx context.Context, request Request, file File, display *progress.Painter) (err error) {
+	var f interface {
+		io.ReaderAt
+		io.Closer
+	} = openArchive(ctx, file.Path)
+	if !file.Directory {
+		if f, err = os.Open(file.Path); err != nil {
+			return err
+		}
 	}
 	defer f.Close() //nolint:errcheck // read-only file
 	u := uploader{request: request, file: file, contents: f, buffer: make([]byte, wire.FileChunk), progressAt: time.Now()}
@@ -131,6 +139,7 @@ type uploader struct {
 	file     File
 	contents io.ReaderAt
 	buffer   []byte
+	buffered int64 // the offset at which the chunk in buffer ends
 
 	stored       wire.FileStatus
 	progressAt   time.Time
@@ -152,8 +161,11 @@ func (u *uploader) begin(ctx context.Context) error {
 func (u *uploader) sendChunk(ctx context.Context) error {
 	offset := u.stored.Received
 	chunk, index := u.buffer[:min(u.file.Size-offset, wire.FileChunk)], strconv.FormatInt(offset/wire.FileChunk, 10)
-	if _, err := u.contents.ReadAt(chunk, offset); err != nil {
-		return cli.Exit(cli.Refused, fmt.Errorf("the file cannot be read, or has changed: %w", err))
+	if end := offset + int64(len(chunk)); end != u.buffered { // reading an archive again is slow
+		if _, err := u.contents.ReadAt(chunk, offset); err != nil {
+			return cli.Exit(cli.Refused, fmt.Errorf("the file cannot be read, or has changed: %w", err))
+		}
+		u.buffered = end
 	}
 	put := func(name string, data []byte) error {
 		return u.request(ctx, wire.Subject(wire.File, "put", u.file.SHA256, name), wire.Raw(data), &u.stored)

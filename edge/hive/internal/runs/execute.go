@@ -33,7 +33,7 @@ const (
 	waiter = `read -r _ || exit; trap : TERM INT QUIT HUP USR1 USR2; (exec "$@" </dev/null 3>&-); echo $? >&3`
 )
 
-var errCancelled = errors.New("it was cancelled")
+var errCancelled = errors.New("the run was cancelled")
 
 // worker is the goroutine of a run.
 type worker struct {
@@ -103,7 +103,7 @@ func (rs *Runs) execute(r *run, w *worker, q wire.RunRequest) {
 		}
 	}
 	if errors.Is(context.Cause(w.ctx), errCancelled) {
-		rs.end(r, wire.RunReply{State: wire.RunFailed, Detail: "it was cancelled before it started"})
+		rs.end(r, wire.RunReply{State: wire.RunFailed, Cancelled: true})
 	} else {
 		rs.cleanUp(r)
 	}
@@ -188,9 +188,9 @@ func (rs *Runs) supervise(r *run, w *worker, isChild bool) {
 	code, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	switch {
 	case cancelled && err != nil:
-		rs.end(r, wire.RunReply{State: wire.RunFailed, ExitCode: new(128 + int(unix.SIGKILL)), Detail: "it was cancelled, and then killed"})
+		rs.end(r, wire.RunReply{State: wire.RunFailed, ExitCode: new(128 + int(unix.SIGKILL)), Cancelled: true})
 	case cancelled: // a command that exits with 0 on a signal has not done its work
-		rs.end(r, wire.RunReply{State: wire.RunFailed, ExitCode: &code, Detail: errCancelled.Error()})
+		rs.end(r, wire.RunReply{State: wire.RunFailed, ExitCode: &code, Cancelled: true})
 	case err != nil:
 		rs.end(r, wire.RunReply{State: wire.RunUnknown, Detail: "it ended without an exit code, because it was killed or its host restarted"})
 	case code != 0:

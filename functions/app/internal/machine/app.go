@@ -14,8 +14,10 @@
 //   - The config of an agent that is up is replaced only by a rollout.
 //   - A catch-up that completes an automatic rollback leaves one instance until the good version serves.
 //   - A version that is failing on one hive reaches no further healthy hive through a catch-up.
-//   - An agent is stopped only if the app is removed, if the hive's own labels have changed, or by a
-//     prune after the selected hives are healthy.
+//   - An agent is stopped only if the app is removed, if the hive's own labels have changed, if the
+//     hive is drained, or by a prune after the selected hives are healthy.
+//   - A version with a release command reaches no hive before that has succeeded, and gets at most one run of it.
+//   - The app starts no agent that would exceed max_hives.
 //   - A destroyed agent is never changed. A state that was set by hand is kept while the hive is selected.
 package machine
 
@@ -33,10 +35,19 @@ import (
 
 // App is the stored state of an app. The zero value stands for an app that does not exist.
 type App struct {
-	ID     string          `json:"id"` // distinguishes apps that reuse a name
-	Owner  string          `json:"owner,omitzero"`
-	Select Selector        `json:"select"`
-	Policy wire.AppRollout `json:"policy,omitzero"`
+	ID       string          `json:"id"` // distinguishes apps that reuse a name
+	Owner    string          `json:"owner,omitzero"`
+	Select   Selector        `json:"select"`
+	Policy   wire.AppRollout `json:"policy,omitzero"`
+	Release  []string        `json:"release,omitempty"`
+	MaxHives int             `json:"max_hives,omitzero"` // 0 for no limit
+	Slots    []Slot          `json:"slots,omitempty"`    // with MaxHives: the hives that may run the app, in sorted order
+
+	Runs     []Run     `json:"recent_runs,omitempty"` // newest first
+	LastRun  int       `json:"last_run,omitzero"`     // the number of the latest run
+	Schedule string    `json:"schedule,omitzero"`     // the schedule that NextTick belongs to
+	NextTick time.Time `json:"next_tick,omitzero"`    // the first tick that has neither been started nor missed
+
 	// Former holds earlier selectors. The hives that they match keep running the app until Prune takes
 	// effect, so that a typo in a selector stops nothing.
 	Former []Selector `json:"former,omitempty"`
@@ -49,8 +60,8 @@ type App struct {
 	Earlier   []Version  `json:"earlier,omitempty"` // older good versions, newest first; see [App.promote]
 	Versions  int        `json:"versions"`          // the number of the latest version
 
-	Run     *Run      `json:"run,omitzero"`      // the rollout that the app is following
-	Runs    int       `json:"runs,omitzero"`     // how many rollouts have been named since the latest version
+	Rollout *Rollout  `json:"run,omitzero"`      // the rollout that the app is following
+	Named   int       `json:"runs,omitzero"`     // how many rollouts have been named since the latest version
 	Last    string    `json:"last,omitzero"`     // the latest rollout that has ended; kept for operators
 	Retired []Retired `json:"retired,omitempty"` // rollouts to cancel and remove
 
@@ -90,11 +101,13 @@ type Version struct {
 // Candidate is a version that is not good.
 type Candidate struct {
 	Version
-	Restores int                `json:"restores,omitzero"` // the version whose config it has, if a rollback has created it
-	Serves   bool               `json:"serves,omitzero"`   // it is healthy on a hive, so its secrets are in service
-	Failure  string             `json:"failure,omitzero"`  // why it has failed; "" while it may still become good
-	Failures []wire.RolloutHive `json:"failures,omitempty"`
-	RollBack bool               `json:"roll_back,omitzero"` // its rollout must be rolled back
+	Restores     int                `json:"restores,omitzero"` // the version whose config it has, if a rollback has created it
+	Serves       bool               `json:"serves,omitzero"`   // it is healthy on a hive, so its secrets are in service
+	Failure      string             `json:"failure,omitzero"`  // why it has failed; "" while it may still become good
+	Failures     []wire.RolloutHive `json:"failures,omitempty"`
+	RollBack     bool               `json:"roll_back,omitzero"`     // its rollout must be rolled back
+	NeedsRelease bool               `json:"needs_release,omitzero"` // its release command has yet to succeed
+	ReleaseRun   int                `json:"release_run,omitzero"`   // the number of that run, once there is one
 	// RollbackFailed means that a rollback has halted, so the good version may no longer work.
 	RollbackFailed bool `json:"rollback_failed,omitzero"`
 	RolledBack     bool `json:"rolled_back,omitzero"` // and that has ended
@@ -104,8 +117,8 @@ type Candidate struct {
 // isLive reports whether c exists and may still become good.
 func (c *Candidate) isLive() bool { return c != nil && c.Failure == "" && !c.RollBack }
 
-// Run is the state of one of the app's rollouts.
-type Run struct {
+// Rollout is the state of one of the app's rollouts.
+type Rollout struct {
 	Name string `json:"name"`
 	// CatchUp means that the rollout brings Good to the hives that missed it. Otherwise it is the
 	// Candidate's.
@@ -147,12 +160,12 @@ func (a *App) Exists() bool { return a.ID != "" }
 // Clone returns a copy that shares nothing that this package modifies in place.
 func (a *App) Clone() *App {
 	c := *a
-	c.Former, c.Retired = slices.Clone(a.Former), slices.Clone(a.Retired)
+	c.Former, c.Retired, c.Runs = slices.Clone(a.Former), slices.Clone(a.Retired), slices.Clone(a.Runs)
 	if a.Candidate != nil {
 		c.Candidate = new(*a.Candidate)
 	}
-	if a.Run != nil {
-		c.Run = new(*a.Run)
+	if a.Rollout != nil {
+		c.Rollout = new(*a.Rollout)
 	}
 	return &c
 }
@@ -175,16 +188,18 @@ func Decode(value []byte) (*App, error) {
 	switch {
 	case !a.Exists() || len(a.Select) == 0 || a.Candidate == nil && a.Good == nil:
 		return nil, errors.New("the app has no id, selector or version")
-	case a.Run != nil && (!wire.ValidName(a.Run.Name) || a.Run.CatchUp && a.Good == nil || !a.Run.CatchUp && a.Candidate == nil):
+	case a.Rollout != nil && (!wire.ValidName(a.Rollout.Name) || a.Rollout.CatchUp && a.Good == nil || !a.Rollout.CatchUp && a.Candidate == nil):
 		return nil, errors.New("the app's rollout has no valid name or no version")
+	case slices.ContainsFunc(a.Runs, func(r Run) bool { return r.isActive() && !wire.ValidName(r.Hive) }):
+		return nil, errors.New("a run of the app has no valid hive")
 	}
 	return a, nil
 }
 
 // Rollouts returns the names of the rollouts whose status [Decide] needs.
 func (a *App) Rollouts() (names []string) {
-	if a.Run != nil {
-		names = append(names, a.Run.Name)
+	if a.Rollout != nil {
+		names = append(names, a.Rollout.Name)
 	} else if a.isConverging() && a.Last != "" {
 		names = append(names, a.Last)
 	}
@@ -225,10 +240,10 @@ func (a *App) retire(name string, now time.Time) {
 	}
 }
 
-// retireRun stops following the current rollout, and has it cancelled.
-func (a *App) retireRun(now time.Time) {
-	if a.Run != nil {
-		a.retire(a.Run.Name, now)
-		a.Run = nil
+// retireRollout stops following the current rollout, and has it cancelled.
+func (a *App) retireRollout(now time.Time) {
+	if a.Rollout != nil {
+		a.retire(a.Rollout.Name, now)
+		a.Rollout = nil
 	}
 }

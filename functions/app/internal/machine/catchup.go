@@ -116,14 +116,14 @@ func (p *pass) isCatchUpDue() bool {
 
 // isCatchingUp reports whether a catch-up is under way or about to start.
 func (p *pass) isCatchingUp() bool {
-	return p.Run != nil && p.Run.CatchUp || p.Run == nil && p.isCatchUpDue()
+	return p.Rollout != nil && p.Rollout.CatchUp || p.Rollout == nil && p.isCatchUpDue()
 }
 
 func (p *pass) followCatchUp(status wire.RolloutStatus) {
 	if !hasEnded(status.State) && status.State != wire.RolloutHalted {
 		return
 	}
-	if p.CatchUpAt, p.Last, p.Run = p.Now.UTC(), p.Run.Name, nil; status.State != wire.RolloutDone || status.LeftAlone > 0 || status.Silent > 0 {
+	if p.CatchUpAt, p.Last, p.Rollout = p.Now.UTC(), p.Rollout.Name, nil; status.State != wire.RolloutDone || status.LeftAlone > 0 || status.Silent > 0 {
 		p.CatchUpAt = p.CatchUpAt.Add(catchUpPause)
 	}
 	switch {
@@ -149,7 +149,7 @@ func (a *App) retryCatchUp(c Caller) {
 // detectManualRollback ends all catching up if an operator rolls back the rollout that has made the newest version
 // good.
 func (p *pass) detectManualRollback() {
-	isGoodRollout := p.Run == nil && p.Good.number() == p.Versions && p.CatchUpAt.IsZero()
+	isGoodRollout := p.Rollout == nil && p.Good.number() == p.Versions && p.CatchUpAt.IsZero()
 	if state := p.Observation.Rollouts[p.Last].State; isGoodRollout && (state == wire.RolloutReturning || state == wire.RolloutReturned) {
 		p.endConverging()
 	}

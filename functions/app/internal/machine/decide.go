@@ -3,6 +3,7 @@ package machine
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"time"
 
 	"muster/internal/agentconfig"
@@ -32,6 +33,7 @@ type Decision struct {
 
 	Rollouts []RolloutRequest
 	Writes   []Write
+	Runs     []RunRequest
 	Recheck  time.Duration // when to decide again even if no record or label changes; 0 for never
 }
 
@@ -59,6 +61,7 @@ type pass struct {
 	*App
 	Observation
 	good, candidate target
+	slots           []Slot // what App.Slots should be
 	selected        []*Hive
 	pace            pacing.Pace
 	decision        Decision
@@ -70,12 +73,26 @@ func newPass(a *App, o Observation) *pass {
 		p.candidate = targetOf(&a.Candidate.Version)
 	}
 	p.pace, _ = pacing.Parse(startOf(a.Policy)) // Check has validated it
+	p.slots = p.assignSlots()
 	for i := range o.Hives {
-		if a.Select.Matches(o.Hives[i].Labels) {
+		if p.isSelected(&o.Hives[i]) {
 			p.selected = append(p.selected, &o.Hives[i])
 		}
 	}
 	return p
+}
+
+// isSelected reports whether the app should run on the hive.
+func (p *pass) isSelected(h *Hive) bool {
+	return p.Select.Matches(h.Labels) && !h.Drained && !p.isHeldBack(h)
+}
+
+// hive returns the named hive, or nil if it neither has the labels nor the agent.
+func (p *pass) hive(name string) *Hive {
+	if i, found := slices.BinarySearchFunc(p.Hives, name, func(h Hive, name string) int { return strings.Compare(h.Name, name) }); found {
+		return &p.Hives[i]
+	}
+	return nil
 }
 
 // Decide returns the next step for an app that exists. It does not modify a.
@@ -85,19 +102,27 @@ func Decide(a *App, o Observation) Decision {
 	}
 	p, stored := newPass(a.Clone(), o), a.Encode()
 	// Each step sees the record as it is stored, so that no request depends on an unsaved change.
-	for _, step := range []func(){p.endRetired, p.learnRestore, p.trackCandidate, p.followRun, p.detectManualRollback, p.beginRun, p.settle} {
+	for _, step := range []func(){
+		p.saveSlots, p.endRetired, p.learnRestore, p.followRuns, p.release, p.trackCandidate, p.followRollout, p.detectManualRollback, p.beginRollout, p.settle, p.tick,
+	} {
 		if step(); !bytes.Equal(p.Encode(), stored) {
 			return Decision{Save: p.App}
 		}
 	}
-	waiting := p.writeHives()
+	waiting, poll := p.writeHives(), p.pollRuns()
 	switch d := &p.decision; {
-	case p.Removed && len(d.Writes) == 0 && len(p.Retired) == 0 && p.isSettled(o.Now) && !slices.ContainsFunc(p.Hives, func(h Hive) bool { return p.blocksRemoval(&h) }):
+	case p.Removed && len(d.Writes) == 0 && poll == 0 && len(p.Retired) == 0 && p.isSettled(o.Now) && !slices.ContainsFunc(p.Hives, func(h Hive) bool { return p.blocksRemoval(&h) }):
 		return Decision{Delete: true}
-	case len(d.Writes)+len(d.Rollouts) > 0 || p.Run != nil && (p.Run.CatchUp || p.Candidate.Failure == "" || p.Candidate.RollBack):
+	case len(d.Writes)+len(d.Rollouts) > 0 || p.Rollout != nil && (p.Rollout.CatchUp || p.Candidate.Failure == "" || p.Candidate.RollBack):
 		d.Recheck = recheckSoon
-	case waiting || slices.ContainsFunc(p.selected, p.mayRunUnseen) || p.Removed || p.Run != nil || p.Candidate.isLive() || p.isConverging() || len(p.Former)+len(p.Retired) > 0:
+	case waiting || slices.ContainsFunc(p.selected, p.mayRunUnseen) || p.Removed || p.Rollout != nil || p.Candidate.isLive() || p.isConverging() || len(p.Former)+len(p.Retired) > 0,
+		slices.ContainsFunc(p.Slots, func(s Slot) bool { h := p.hive(s.Hive); return h == nil || !p.isSelected(h) || !h.runs() }) || len(p.Slots) > p.MaxHives:
 		d.Recheck = recheckLater
+	}
+	for _, wait := range []time.Duration{poll, p.untilTick()} {
+		if d := &p.decision; wait > 0 && (d.Recheck == 0 || wait < d.Recheck) {
+			d.Recheck = wait
+		}
 	}
 	return p.decision
 }
@@ -127,7 +152,7 @@ func (p *pass) trackCandidate() {
 
 // settle completes the prune and the catch-up, and drops the former selectors that no hive needs.
 func (p *pass) settle() {
-	if p.Removed || p.Run != nil {
+	if p.Removed || p.Rollout != nil {
 		return
 	}
 	if p.Prune && p.Candidate == nil && p.pruneBlocker() == "" {
@@ -188,6 +213,9 @@ func (p *pass) mustStop(h *Hive) bool {
 	if p.Removed {
 		return h.runs() && (h.Stamped || p.Good != nil && p.Select.Matches(h.Labels))
 	}
+	if h.Drained {
+		return h.Stamped && !h.Stopped && h.runs()
+	}
 	return p.isUnselected(h) && h.Labels != nil && !slices.ContainsFunc(p.Former, func(s Selector) bool { return s.Matches(h.Labels) })
 }
 
@@ -217,14 +245,14 @@ func (p *pass) writeHives() (waiting bool) {
 		good = withRestore(p.Good.Config, "")
 	}
 	for _, h := range p.selected {
-		behind := p.Run == nil && !p.Candidate.isLive() && h.State != wire.Up && p.mustCatchUp(h)
+		behind := p.Rollout == nil && !p.Candidate.isLive() && h.State != wire.Up && p.mustCatchUp(h)
 		switch {
 		case p.Removed, p.mayRunUnseen(h):
 		case h.mustAdopt():
 			write(h, wire.Agent{State: wire.Up, Config: adopted})
 		case p.Good == nil:
 			// A rollout changes only declared agents, and its rollback reverts them to this entry.
-			if h.isOpen() && h.State == "" && p.Candidate.isLive() && (p.Run == nil || !p.Run.Started) {
+			if h.isOpen() && h.State == "" && p.Candidate.isLive() && (p.Rollout == nil || !p.Rollout.Started) {
 				write(h, wire.Agent{State: wire.Offline, Config: markStopped})
 			}
 		case !h.needsJoin() && !behind:

@@ -53,6 +53,7 @@ type Hive struct {
 	// Labels is nil if the hive's labels are missing or unreadable, or date from before its removal.
 	Labels           map[string]string
 	LabelsUnreadable bool // the selector may match
+	Drained          bool
 
 	Revision    uint64        // of the declaration; 0 if the hive is not declared
 	DeclaredFor time.Duration // time since the agent's entry last changed
@@ -73,6 +74,7 @@ type Hive struct {
 	Starting, Held    bool // see [wire.ReportAgent]
 	Restarts, Crashes int  // see [wire.Observed]
 	LastExit, Notice  string
+	GoneAddress       string
 }
 
 // serves reports whether a recent report shows the agent up.
@@ -106,8 +108,9 @@ func (h *Hive) isStopping() bool {
 // target is a version, in the form in which it is compared with many hives.
 type target struct {
 	*Version
-	stamp agentconfig.Stamp
-	needs []string // features
+	stamp    agentconfig.Stamp
+	needs    []string // features
+	schedule string
 }
 
 // targetOf returns the zero value if v is nil.
@@ -115,11 +118,12 @@ func targetOf(v *Version) target {
 	if v == nil {
 		return target{}
 	}
-	needs := agentconfig.Missing(v.Config, "", nil)
-	if slices.Contains(needs, wire.FeatureFiles) || slices.Contains(needs, wire.FeatureSecrets) {
+	spec, _ := agentconfig.Parse(v.Config) // Check has validated it
+	needs := spec.Features
+	if spec.HasAssets() || spec.Schedule != "" {
 		needs = append(needs, wire.FeatureRunner) // a hook gets the config, but not what it names
 	}
-	return target{v, DescribeConfig(v.Config).Stamp, needs}
+	return target{v, DescribeConfig(v.Config).Stamp, needs, spec.Schedule}
 }
 
 // isOn reports whether the hive's config is the version, or an edited copy of it.
@@ -141,7 +145,7 @@ func (t target) missing(h *Hive) (features []string) {
 // describeMissing says what to do about a hive that lacks features.
 func describeMissing(features []string) string {
 	if features = slices.DeleteFunc(features, func(f string) bool { return f == wire.FeatureRunner }); len(features) == 0 {
-		return "start this hive with --run: the config has files or secrets"
+		return "start this hive with --run: the config has files, secrets, addresses or a schedule"
 	}
 	return "upgrade this hive: the config needs " + agentconfig.Describe(features)
 }

@@ -141,7 +141,7 @@ func (e *explorer) check(t *rapid.T) {
 // checkSettled checks the result once no operator and no replica has anything left to do.
 func (e *explorer) checkSettled(t *rapid.T) {
 	a := e.app
-	kept := slices.DeleteFunc(slices.Collect(maps.Keys(e.rollouts)), func(name string) bool { return name == a.Last || a.Run != nil && name == a.Run.Name })
+	kept := slices.DeleteFunc(slices.Collect(maps.Keys(e.rollouts)), func(name string) bool { return name == a.Last || a.Rollout != nil && name == a.Rollout.Name })
 	if len(kept) > 0 || a.Removed || len(a.Retired) > 0 {
 		t.Fatalf("rollouts %v are left over: %s", kept, a.Encode())
 	}
@@ -162,6 +162,24 @@ func (e *explorer) checkSettled(t *rapid.T) {
 	}
 }
 
+func (e *explorer) decideLater(*rapid.T) {
+	for _, effect := range e.decide() {
+		e.pending = append(e.pending, delayedEffect{effect, e.now.Add(RequestTimeout)})
+	}
+}
+
+// deliver executes one delayed request. The others belong to replicas that have died.
+func (e *explorer) deliver(t *rapid.T) {
+	if len(e.pending) > 0 {
+		e.pending[rapid.IntRange(0, len(e.pending)-1).Draw(t, "request")].run()
+	}
+}
+
+func (e *explorer) passTime(t *rapid.T) {
+	e.now = e.now.Add(rapid.SampledFrom([]time.Duration{time.Second, 3 * time.Second, time.Minute}).Draw(t, "time"))
+	e.pending = slices.DeleteFunc(e.pending, func(d delayedEffect) bool { return !e.now.Before(d.expires) })
+}
+
 func TestProperty_AppConverges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := &explorer{
@@ -177,20 +195,7 @@ func TestProperty_AppConverges(t *testing.T) {
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"user": e.user, "progress": progress, "more progress": progress, "": e.check,
-			"a replica decides": func(*rapid.T) {
-				for _, effect := range e.decide() {
-					e.pending = append(e.pending, delayedEffect{effect, e.now.Add(RequestTimeout)})
-				}
-			},
-			"a delayed request arrives": func(t *rapid.T) { // the others belong to replicas that have died
-				if len(e.pending) > 0 {
-					e.pending[rapid.IntRange(0, len(e.pending)-1).Draw(t, "request")].run()
-				}
-			},
-			"time passes": func(t *rapid.T) {
-				e.now = e.now.Add(rapid.SampledFrom([]time.Duration{time.Second, 3 * time.Second, time.Minute}).Draw(t, "time"))
-				e.pending = slices.DeleteFunc(e.pending, func(d delayedEffect) bool { return !e.now.Before(d.expires) })
-			},
+			"a replica decides": e.decideLater, "a delayed request arrives": e.deliver, "time passes": e.passTime,
 		})
 		_ = e.resume()
 		for range 20 {

@@ -265,7 +265,7 @@ func TestRestore_RolloutWaitsBrieflyForSilentHives(t *testing.T) {
 		for d := Decide(a, o); d.Save != nil; d = Decide(a, o) {
 			a = d.Save
 		}
-		return a.Run != nil
+		return a.Rollout != nil
 	}
 	if early, late := startsRollout(time.Second), startsRollout(reportWait); early || !late {
 		t.Errorf("the rollout starts after 1 s: %t; after %v: %t", early, reportWait, late)

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -12,7 +11,6 @@ import (
 	"time"
 
 	"muster/internal/agentconfig"
-	"muster/internal/pacing"
 	"muster/wire"
 )
 
@@ -31,64 +29,6 @@ const (
 	configReserve = 200
 )
 
-// Check validates the name and definition of an app. Unlike declare, it rejects every config that the
-// hive's runner would reject or warn about.
-func Check(name string, def wire.AppApply) error {
-	switch {
-	case len(name) > wire.AppNameMax:
-		return wire.Invalid("app", "an app's name can have at most %d characters", wire.AppNameMax)
-	case len(def.Select) == 0 || len(def.Select) > wire.LabelsMax:
-		return wire.Invalid("select", "select is required, with 1 to %d labels, such as role: web", wire.LabelsMax)
-	case def.Owner != "" && !wire.ValidName(def.Owner):
-		return wire.CheckName("owner", def.Owner)
-	case !slices.Contains([]string{"", wire.OnFailureHalt, wire.OnFailureRollback}, def.Rollout.OnFailure):
-		return wire.Invalid("rollout.on_failure", `rollout.on_failure must be "halt" or "rollback"`)
-	}
-	for _, key := range slices.Sorted(maps.Keys(def.Select)) {
-		if !wire.ValidName(key) || !wire.ValidName(def.Select[key]) {
-			return wire.Invalid("select."+key, "keys and values of select must match %s", wire.NamePattern)
-		}
-	}
-	pace, err := pacing.Parse(startOf(def.Rollout))
-	if err != nil {
-		e := wire.AsError(err)
-		field := strings.Replace(fmt.Sprint(e.Details["field"]), "max_off", "max_unhealthy", 1)
-		return wire.Invalid("rollout."+field, "rollout.%s", strings.Replace(e.Message, " (max_off in the NATS API)", "", 1))
-	}
-	return checkConfig(def.Config, pace.Deadline)
-}
-
-func checkConfig(config wire.Config, deadline time.Duration) error {
-	spec, err := agentconfig.Parse(config)
-	if invalid, ok := errors.AsType[*agentconfig.Error](err); ok {
-		return wire.Invalid("config."+invalid.Field, "%v", invalid)
-	} else if err != nil || spec.Command == nil {
-		return wire.Invalid("config", "config is required, with a command")
-	}
-	if len(spec.Unknown) > 0 {
-		return wire.Invalid("config."+spec.Suspect(), "%s", spec.Warning())
-	}
-	if program, isLocal := strings.CutPrefix(spec.Command[0], "./"); isLocal && spec.Dir == "" {
-		if i := slices.IndexFunc(spec.Files, func(f agentconfig.File) bool { return f.Path == program }); i < 0 {
-			return wire.Invalid("config.command", "config.command starts ./%s, which is not in config.files", program)
-		} else if !spec.Files[i].Executable {
-			return wire.Invalid("config.files."+program, "config.files.%s is the command, so it needs executable: true", program)
-		}
-	}
-	if spec.Stop.Timeout >= deadline {
-		return wire.Invalid("rollout.deadline", "rollout.deadline is %v, and must be longer than config.stop.timeout, which is %v", deadline, spec.Stop.Timeout)
-	}
-	if spec.Service.Name != "" && spec.Service.Drain >= deadline {
-		return wire.Invalid("rollout.deadline", "rollout.deadline is %v, and must be longer than config.service.drain, which is %v", deadline, spec.Service.Drain)
-	}
-	for _, field := range []string{agentconfig.AppField, agentconfig.RestartField} {
-		if agentconfig.Field(config, field) != nil {
-			return wire.Invalid("config."+field, "config.%s is set by Muster; remove it", field)
-		}
-	}
-	return nil
-}
-
 // startOf returns the start request for a policy, without hives and agents.
 func startOf(p wire.AppRollout) wire.RolloutStart {
 	s := wire.RolloutStart{Steps: p.Steps, MaxOff: p.MaxUnhealthy, HealthyFor: p.HealthyFor, Deadline: p.Deadline}
@@ -98,8 +38,8 @@ func startOf(p wire.AppRollout) wire.RolloutStart {
 	return s
 }
 
-// Apply creates or changes the app. def must have passed [Check], and pinned is its config with the
-// newest versions of secrets. id is used if the app does not exist.
+// Apply creates or changes the app. def must have passed [Check], and pinned is its [WithSchedule] config
+// with the newest versions of secrets. id is used if the app does not exist.
 //
 // An equal definition changes nothing, even if a secret has a newer version, except after a restore
 // or a failed rollback: the stored secrets may have been revoked. The config of a failed version is tried again, and that
@@ -110,7 +50,7 @@ func (a *App) Apply(def wire.AppApply, pinned wire.Config, id string, c Caller) 
 		a.Removed = false
 		a.record(c.Now, c.By, "removal cancelled")
 	}
-	requested := def.Config
+	requested := WithSchedule(def)
 	if a.Paused || a.Candidate != nil && a.Candidate.RollbackFailed && !a.Candidate.RollBack {
 		requested = pinned
 	}
@@ -122,6 +62,11 @@ func (a *App) Apply(def wire.AppApply, pinned wire.Config, id string, c Caller) 
 	if owner := cmp.Or(def.Owner, a.Owner); owner != a.Owner || !reflect.DeepEqual(def.Rollout, a.Policy) {
 		if a.Owner, a.Policy = owner, def.Rollout; a.Versions > 0 {
 			a.record(c.Now, c.By, "rollout settings or owner changed")
+		}
+	}
+	if limit := *cmp.Or(def.MaxHives, new(0)); limit != a.MaxHives || !slices.Equal(def.Release, a.Release) {
+		if a.MaxHives, a.Release = limit, def.Release; a.Versions > 0 {
+			a.record(c.Now, c.By, "release command or max_hives changed")
 		}
 	}
 	switch {
@@ -140,7 +85,10 @@ func (a *App) Apply(def wire.AppApply, pinned wire.Config, id string, c Caller) 
 		if a.Good != nil { // a change that needs no restart must not cause one
 			pinned = agentconfig.WithField(pinned, agentconfig.RestartField, agentconfig.Field(a.Good.Config, agentconfig.RestartField))
 		}
-		return a.addVersion(pinned, c, "applied")
+		if err := a.addVersion(pinned, c, "applied"); err != nil {
+			return err
+		}
+		a.Candidate.NeedsRelease = a.Release != nil && (a.Good == nil || !sameConfig(&a.Candidate.Version, a.Good))
 	}
 	return nil
 }
@@ -178,10 +126,12 @@ func (a *App) addVersion(config wire.Config, c Caller, how string) error {
 		return wire.Errorf(wire.TooLarge, `config has %d bytes, the limit is %d; give long texts as files with "from"`, len(bare), limit).
 			With("size", len(bare)).With("limit", limit).With("field", "config")
 	}
-	a.retireRun(c.Now)
-	a.Versions, a.Runs, a.Problem = a.Versions+1, 0, ""
+	a.retireRollout(c.Now)
+	a.Versions, a.Named, a.Problem = a.Versions+1, 0, ""
 	config = withStamp(config, agentconfig.Stamp{Version: a.Versions, Hash: fingerprint(config), Restore: a.Restore})
+	old := a.Candidate
 	a.Candidate = &Candidate{Version: Version{a.Versions, config, c.Now.UTC(), c.By}}
+	a.inheritRelease(old)
 	a.record(c.Now, c.By, "version %d %s", a.Versions, how)
 	return nil
 }
@@ -226,7 +176,7 @@ func (a *App) Remove(owner string, c Caller) error {
 	}
 	if !a.Removed {
 		a.Removed, a.Paused = true, false
-		a.retireRun(c.Now)
+		a.retireRollout(c.Now)
 		a.retire(a.Last, c.Now)
 		a.Last = ""
 		a.record(c.Now, c.By, "removal requested")
@@ -237,6 +187,9 @@ func (a *App) Remove(owner string, c Caller) error {
 // Pause stops all changes to hives after the restore with the given ID, because the record may be older
 // than what they run.
 func (a *App) Pause(restore string, now time.Time) {
+	for i := range a.Runs { // they may have started since
+		a.Runs[i].Allowed = a.Runs[i].Allowed || a.Runs[i].isActive()
+	}
 	if a.setRestore(restore); !a.Paused {
 		a.Paused = true
 		a.record(now, "restore", "paused after a restore")
@@ -277,10 +230,10 @@ func (a *App) resume(c Caller) {
 	if !a.Paused {
 		return
 	}
-	if a.Run != nil && (a.Good != nil || a.Candidate.isLive()) {
-		a.retireRun(c.Now)
-	} else if a.Run != nil {
-		a.Run.Returning = false
+	if a.Rollout != nil && (a.Good != nil || a.Candidate.isLive()) {
+		a.retireRollout(c.Now)
+	} else if a.Rollout != nil {
+		a.Rollout.Returning = false
 	}
 	a.Paused = false
 	a.record(c.Now, c.By, "resumed")
@@ -289,5 +242,13 @@ func (a *App) resume(c Caller) {
 // Definition returns the app in the form in which it is applied.
 func (a *App) Definition() wire.AppApply {
 	config := agentconfig.WithField(a.Current(), agentconfig.RestartField, nil)
-	return wire.AppApply{Select: a.Select, Config: config, Rollout: a.Policy, Owner: a.Owner, Prune: a.Prune}
+	spec, _ := agentconfig.Parse(config) // Check has validated it
+	def := wire.AppApply{
+		Select: a.Select, Config: agentconfig.WithField(config, agentconfig.ScheduleField, nil), Rollout: a.Policy,
+		Release: a.Release, Schedule: spec.Schedule, Owner: a.Owner, Prune: a.Prune,
+	}
+	if a.MaxHives > 0 {
+		def.MaxHives = new(a.MaxHives)
+	}
+	return def
 }

@@ -44,20 +44,20 @@ func (p *pass) endRetired() {
 	})
 }
 
-// beginRun names the next rollout, if one is needed.
-func (p *pass) beginRun() {
+// beginRollout names the next rollout, if one is needed.
+func (p *pass) beginRollout() {
 	switch c := p.Candidate; {
-	case p.Removed || p.Run != nil:
+	case p.Removed || p.Rollout != nil:
 	case c != nil && c.RollBack && !c.RolledBack: // it has no rollout to roll back
 		p.endRollBack()
 	case c != nil && c.Withdrawn:
 		p.Candidate = nil
 	case c.isLive():
-		if !p.awaitsEntries() && !p.awaitsReports() && p.targets(false) != nil {
-			p.nameRun(false)
+		if !c.NeedsRelease && !p.awaitsEntries() && !p.awaitsReports() && p.targets(false) != nil {
+			p.nameRollout(false)
 		}
 	case (c == nil || c.RolledBack) && p.isCatchUpDue():
-		p.nameRun(true)
+		p.nameRollout(true)
 	}
 }
 
@@ -80,15 +80,15 @@ func (p *pass) awaitsReports() bool {
 		slices.ContainsFunc(p.selected, func(h *Hive) bool { return h.State == wire.Up && !reports(h) })
 }
 
-func (p *pass) nameRun(catchUp bool) {
+func (p *pass) nameRollout(catchUp bool) {
 	name := fmt.Sprintf("app-%s-v%d", p.Name, p.Versions)
-	if p.Runs++; p.Runs > 1 {
-		name += fmt.Sprint("-", p.Runs)
+	if p.Named++; p.Named > 1 {
+		name += fmt.Sprint("-", p.Named)
 	}
-	p.Run = &Run{Name: name, CatchUp: catchUp}
+	p.Rollout = &Rollout{Name: name, CatchUp: catchUp}
 }
 
-var runSuffix = regexp.MustCompile(`^-v\d+(-\d+)?$`)
+var rolloutSuffix = regexp.MustCompile(`^-v\d+(-\d+)?$`)
 
 // targets returns the hives of the candidate's rollout, or of a catch-up. It returns nil if none of
 // them would run the version, because the rollout could then prove nothing.
@@ -116,9 +116,9 @@ func (p *pass) targets(catchUp bool) (hives []*Hive) {
 
 // start requests the current rollout, or gives it up if it is no longer needed.
 func (p *pass) start() {
-	hives := p.targets(p.Run.CatchUp)
-	if hives == nil || !p.Run.CatchUp && !p.Candidate.isLive() {
-		p.retireRun(p.Now)
+	hives := p.targets(p.Rollout.CatchUp)
+	if hives == nil || !p.Rollout.CatchUp && !p.Candidate.isLive() {
+		p.retireRollout(p.Now)
 		return
 	}
 	if slices.ContainsFunc(p.decision.Rollouts, func(r RolloutRequest) bool { return r.Op == "cancel" }) {
@@ -126,7 +126,7 @@ func (p *pass) start() {
 	}
 	start, agent := startOf(p.Policy), wire.Agent{}
 	switch {
-	case p.Run.CatchUp:
+	case p.Rollout.CatchUp:
 		if agent.Config = p.Good.Config; p.Candidate != nil { // it completes a rollback, which is not itself rolled back
 			start.OnFailure = wire.OnFailureHalt
 		}
@@ -146,34 +146,39 @@ func (p *pass) start() {
 			others = append(others, h.Name)
 		}
 	}
+	for i := range p.Hives {
+		if h := &p.Hives[i]; h.Revision != 0 && p.Select.Matches(h.Labels) && !p.isSelected(h) {
+			others = append(others, h.Name)
+		}
+	}
 	if len(start.Hives) > max(maxListed, len(others)) {
 		start.Hives, start.Select, start.Exclude = nil, p.Select, others
 	}
-	p.decision.Rollouts = append(p.decision.Rollouts, RolloutRequest{"start", p.Run.Name, &start})
+	p.decision.Rollouts = append(p.decision.Rollouts, RolloutRequest{"start", p.Rollout.Name, &start})
 }
 
-// followRun advances the record with the state of the current rollout.
-func (p *pass) followRun() {
-	if p.Run == nil {
+// followRollout advances the record with the state of the current rollout.
+func (p *pass) followRollout() {
+	if p.Rollout == nil {
 		return
 	}
-	switch status, exists := p.Observation.Rollouts[p.Run.Name]; {
-	case !p.Run.Reserved && exists: // another user's, or left by an earlier app of this name
-		p.nameRun(p.Run.CatchUp)
-	case !p.Run.Reserved:
-		p.Run.Reserved = true
+	switch status, exists := p.Observation.Rollouts[p.Rollout.Name]; {
+	case !p.Rollout.Reserved && exists: // another user's, or left by an earlier app of this name
+		p.nameRollout(p.Rollout.CatchUp)
+	case !p.Rollout.Reserved:
+		p.Rollout.Reserved = true
 		p.retire(p.Last, p.Now)
 		p.Last = ""
-	case !exists && !p.Run.Started:
+	case !exists && !p.Rollout.Started:
 		p.start()
 	case !exists:
-		if !p.Run.CatchUp {
+		if !p.Rollout.CatchUp {
 			p.fail(wire.RolloutStatus{Message: "its rollout was removed"})
 		}
-		p.Run = nil
-	case !p.Run.Started:
-		p.Run.Started = true
-	case p.Run.CatchUp:
+		p.Rollout = nil
+	case !p.Rollout.Started:
+		p.Rollout.Started = true
+	case p.Rollout.CatchUp:
 		p.followCatchUp(status)
 	default:
 		p.followCandidate(status)
@@ -185,14 +190,14 @@ func (p *pass) followCandidate(status wire.RolloutStatus) {
 	switch status.State {
 	case wire.RolloutReturning, wire.RolloutReturned:
 		p.fail(status)
-		if c.RollBack, p.Run.Returning = true, true; status.State == wire.RolloutReturned {
-			p.Last, p.Run = p.Run.Name, nil
+		if c.RollBack, p.Rollout.Returning = true, true; status.State == wire.RolloutReturned {
+			p.Last, p.Rollout = p.Rollout.Name, nil
 			p.endRollBack()
 		} else if p.awaitsSuperseded() {
-			p.retireRun(p.Now)
+			p.retireRollout(p.Now)
 			p.endRollBack()
 		} else if c.Withdrawn && status.Automatic {
-			p.request("return", p.Run.Name)
+			p.request("return", p.Rollout.Name)
 		}
 		return
 	case wire.RolloutRunning, wire.RolloutPaused:
@@ -202,16 +207,16 @@ func (p *pass) followCandidate(status wire.RolloutStatus) {
 		}
 	case wire.RolloutHalted, wire.RolloutCancelled, wire.RolloutSuperseded:
 		c.RollbackFailed = c.RollbackFailed || status.RollbackFailure != ""
-		if p.fail(status); p.Run.Returning { // the rollback has halted, or an operator has cancelled it
-			c.RollBack, c.Withdrawn, p.Run.Returning = false, false, false
+		if p.fail(status); p.Rollout.Returning { // the rollback has halted, or an operator has cancelled it
+			c.RollBack, c.Withdrawn, p.Rollout.Returning = false, false, false
 			c.Failure = cmp.Or(c.Failure, causeOf(status), "it was withdrawn")
 			p.record(p.Now, "", "rollback of version %d did not complete", c.Number)
 		}
 	case wire.RolloutDone:
 		p.finish(status)
 	}
-	if p.Run != nil && c.RollBack {
-		p.request("return", p.Run.Name)
+	if p.Rollout != nil && c.RollBack {
+		p.request("return", p.Rollout.Name)
 	}
 }
 
@@ -243,7 +248,7 @@ func (p *pass) finish(status wire.RolloutStatus) {
 	case c.RollBack:
 	case status.Failed == 0 && proven:
 		p.promote()
-		p.Last, p.Run = p.Run.Name, nil
+		p.Last, p.Rollout = p.Rollout.Name, nil
 		p.endConverging()
 		p.Converging = true
 		p.record(p.Now, "", "version %d is good", c.Number)
@@ -282,7 +287,7 @@ func (p *pass) endRollBack() {
 // Rejected updates the app with the error of a request that [Decide] has returned for it. It reports
 // whether that has resolved the problem; otherwise the request is sent again.
 func (a *App) Rejected(name string, r RolloutRequest, e *wire.Error, now time.Time) (resolved bool) {
-	if a.Run == nil || a.Run.Name != r.Name {
+	if a.Rollout == nil || a.Rollout.Name != r.Name {
 		return e.Code == wire.RolloutNotFound || e.Code == wire.RolloutState // the next observation shows its state
 	}
 	other, _ := e.Details["rollout"].(string)
@@ -291,13 +296,13 @@ func (a *App) Rejected(name string, r RolloutRequest, e *wire.Error, now time.Ti
 	switch {
 	case e.Code == wire.RequestIDReused, r.Op == "start" && e.Code == wire.RolloutState && other == r.Name: // another replica has started it
 	case e.Code == wire.RolloutState && other == r.Name: // later rollouts have taken over all its hives
-		a.retireRun(now)
-	case e.Code == wire.RolloutState && hasPrefix && runSuffix.MatchString(suffix): // started by a delayed request, or by hand
+		a.retireRollout(now)
+	case e.Code == wire.RolloutState && hasPrefix && rolloutSuffix.MatchString(suffix): // started by a delayed request, or by hand
 		a.retire(other, now)
-	case !a.Run.CatchUp && e.Code == wire.InvalidRequest && strings.HasPrefix(field, "agents."):
+	case !a.Rollout.CatchUp && e.Code == wire.InvalidRequest && strings.HasPrefix(field, "agents."):
 		a.fail(wire.RolloutStatus{Message: e.Message}, now)
 		a.Candidate.RollBack = a.Policy.OnFailure == wire.OnFailureRollback
-		a.retireRun(now)
+		a.retireRollout(now)
 	default:
 		return false
 	}

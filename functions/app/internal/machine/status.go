@@ -16,7 +16,7 @@ const maxAgents = 100
 // hiveStates lists the states of a hive in the order in which a status shows them.
 var hiveStates = []string{
 	wire.AppHiveUnhealthy, wire.AppHiveSilent, wire.AppHiveUnsupported, wire.AppHivePending,
-	wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed, wire.AppHiveHealthy,
+	wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed, wire.AppHiveHeldBack, wire.AppHiveDrained, wire.AppHiveHealthy,
 }
 
 // Status describes an app that exists.
@@ -29,11 +29,15 @@ func Status(a *App, o Observation) wire.AppStatus {
 	if a.Candidate != nil {
 		s.Version, s.Failures = a.Candidate.Number, a.Candidate.Failures
 	}
+	s.Schedule, s.NextRun = a.Schedule, a.NextTick
+	for _, r := range a.Runs {
+		s.Runs = append(s.Runs, r.AppRun)
+	}
 	for _, former := range a.Former {
 		s.FormerSelects = append(s.FormerSelects, former)
 	}
-	if a.Run != nil && a.Run.Started {
-		s.Rollout = a.Run.Name
+	if a.Rollout != nil && a.Rollout.Started {
+		s.Rollout = a.Rollout.Name
 	}
 	byState, byVersion := map[string][]wire.AppAgent{}, map[int]int{}
 	for i := range o.Hives {
@@ -89,6 +93,12 @@ func (p *pass) describeHive(h *Hive) (state, detail string) {
 		return "", ""
 	case !p.Select.Matches(h.Labels):
 		return describeUnselected(h)
+	case h.Drained && h.runs():
+		return wire.AppHiveDrifted, "drained, but started or configured by hand"
+	case h.Drained:
+		return wire.AppHiveDrained, "muster hive drain " + h.Name + " --undo returns it"
+	case p.isHeldBack(h) && h.isOpen():
+		return wire.AppHiveHeldBack, p.describeLimit()
 	case h.Unreadable:
 		return wire.AppHiveUnhealthy, "the hive's declaration cannot be read"
 	case h.State == wire.Destroyed:
@@ -113,6 +123,8 @@ func (p *pass) describeHive(h *Hive) (state, detail string) {
 		return wire.AppHiveUnhealthy, fmt.Sprintf("crashed %d times in %.0f minutes: %s", h.Crashes, wire.CrashWindow.Minutes(), cmp.Or(h.Error, h.LastExit))
 	case h.Sync != fleet.InSync:
 		return p.outOfSyncState(h), cmp.Or(h.Error, "the hive has not applied its declaration")
+	case h.GoneAddress != "" && h.State == wire.Up:
+		return wire.AppHiveUnhealthy, h.GoneAddress + "; once the service has a backend: muster app restart " + p.Name
 	case h.State != wire.Up:
 		return wire.AppHiveDrifted, "set " + string(h.State) + " by hand"
 	case h.Edited:
@@ -159,18 +171,19 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 		var parts []string
 		for _, state := range states {
 			if n := counts[state]; n == 1 {
-				parts = append(parts, fmt.Sprintf("%s is %s: %s", byState[state][0].Hive, state, byState[state][0].Detail))
+				parts = append(parts, fmt.Sprintf("%s is %s: %s", byState[state][0].Hive, strings.ReplaceAll(state, "_", " "), byState[state][0].Detail))
 			} else if n > 1 {
-				parts = append(parts, fmt.Sprintf("%d hives are %s, such as %s: %s", n, state, byState[state][0].Hive, byState[state][0].Detail))
+				parts = append(parts, fmt.Sprintf("%d hives are %s, such as %s: %s", n, strings.ReplaceAll(state, "_", " "), byState[state][0].Hive, byState[state][0].Detail))
 			}
 		}
 		return strings.Join(parts, "; ")
 	}
 	var rollout wire.RolloutStatus
-	if p.Run != nil {
-		rollout = p.Observation.Rollouts[p.Run.Name]
+	if p.Rollout != nil {
+		rollout = p.Observation.Rollouts[p.Rollout.Name]
 	}
 	c, faults := p.Candidate, summarize(wire.AppHiveUnhealthy, wire.AppHiveSilent, wire.AppHiveUnsupported)
+	slotState, slotMessage := p.describeSlots(counts[wire.AppHiveHeldBack])
 	switch {
 	case p.Paused:
 		return wire.AppPaused, "restored from a backup; set the secrets that have changed since, and apply your newest files. For the backup's version instead: muster app resume " + p.Name
@@ -180,8 +193,8 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 		return wire.AppDegraded, "the removal is waiting: " + faults
 	case p.Removed:
 		return wire.AppRemoving, ""
-	case rollout.State == wire.RolloutPaused && (c == nil || !c.RollBack || p.Run.CatchUp || p.Run.Returning):
-		return wire.AppPaused, "its rollout is paused; to continue: muster rollout resume " + p.Run.Name
+	case rollout.State == wire.RolloutPaused && (c == nil || !c.RollBack || p.Rollout.CatchUp || p.Rollout.Returning):
+		return wire.AppPaused, "its rollout is paused; to continue: muster rollout resume " + p.Rollout.Name
 	case c != nil && !c.RollBack && rollout.State == wire.RolloutRunning: // the record may not show yet that it was resumed
 		return wire.AppUpdating, fmt.Sprintf("rolling out %s; waiting for %s", c.describe(), cmp.Or(rollout.WaitingFor, "its first hives"))
 	case c != nil && c.RollBack && (!c.RolledBack || c.Withdrawn || p.isCatchingUp()):
@@ -190,16 +203,22 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 		return wire.AppFailed, p.describeFailure(rollout)
 	case c == nil && p.describeFailedCatchUp() != "":
 		return wire.AppFailed, p.describeFailedCatchUp()
+	case slotState != "" && (slotState == wire.AppDegraded || faults == ""):
+		return slotState, slotMessage
+	case len(p.selected) == 0 && counts[wire.AppHiveDrained] > 0:
+		return wire.AppWaiting, summarize(wire.AppHiveDrained, wire.AppHiveHeldBack)
 	case len(p.selected) == 0:
 		return wire.AppWaiting, "no hive has the labels " + p.Select.String()
-	case c != nil && p.Run == nil && p.targets(false) == nil && counts[wire.AppHivePending] == 0 && !p.awaitsEntries():
+	case p.awaitsRelease():
+		return p.describeRelease()
+	case c != nil && p.Rollout == nil && p.targets(false) == nil && counts[wire.AppHivePending] == 0 && !p.awaitsEntries():
 		return wire.AppWaiting, "no selected hive can run the agent: " + summarize(hiveStates[:len(hiveStates)-1]...)
 	case c != nil || p.isCatchingUp():
 		return wire.AppUpdating, fmt.Sprintf("rolling out version %d", p.Wanted())
 	case faults != "" && p.Prune:
 		return wire.AppDegraded, "the prune is waiting: " + faults
-	case faults != "":
-		return wire.AppDegraded, faults
+	case faults != "" || p.scheduleFault() != "":
+		return wire.AppDegraded, strings.Trim(p.scheduleFault()+"; "+faults, "; ")
 	case counts[wire.AppHivePending] > 0:
 		return wire.AppUpdating, summarize(wire.AppHivePending)
 	case p.Prune && p.maybeSelected() != nil:
@@ -209,7 +228,7 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 	case counts[wire.AppHiveHealthy] == 0:
 		return wire.AppDegraded, "no hive runs the good version: " + summarize(wire.AppHiveDrifted, wire.AppHiveDestroyed)
 	}
-	message = summarize(wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed)
+	message = summarize(wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed, wire.AppHiveHeldBack, wire.AppHiveDrained)
 	if i := slices.IndexFunc(p.selected, func(h *Hive) bool { return h.Notice != "" }); i >= 0 {
 		message = strings.TrimSuffix("on "+p.selected[i].Name+": "+p.selected[i].Notice+"; "+message, "; ")
 	}
@@ -232,6 +251,8 @@ func (p *pass) describeFailure(rollout wire.RolloutStatus) string {
 	switch gap := p.rollbackGap(); {
 	case c.Withdrawn:
 		return fmt.Sprintf("version %d was withdrawn", c.Number)
+	case p.describeFailedRelease() != "":
+		return p.describeFailedRelease()
 	case !c.RollBack:
 		return strings.TrimSuffix(text+"; "+rollout.RollbackFailure, "; ") + advice
 	case !c.RolledBack || p.isCatchingUp():
@@ -346,6 +367,7 @@ func Plan(before, after *App, o Observation) wire.AppPlan {
 		AppChanged: wire.AppChanged{App: o.Name, Version: after.Wanted(), Changed: !slices.Equal(before.Encode(), after.Encode())},
 		To:         after.Definition(), NewVersion: after.Versions > before.Versions, Hives: len(p.selected),
 	}
+	plan.Releases = plan.NewVersion && after.awaitsRelease()
 	if before.Exists() {
 		plan.From = new(before.Definition())
 	}
@@ -357,6 +379,9 @@ func Plan(before, after *App, o Observation) wire.AppPlan {
 		}
 	}
 	for i := range o.Hives {
+		if p.isHeldBack(&o.Hives[i]) {
+			plan.HeldBack++
+		}
 		if h := &o.Hives[i]; p.isUnselected(h) && h.Labels != nil {
 			if plan.Unselected++; plan.Unselected <= maxAgents {
 				plan.UnselectedHives = append(plan.UnselectedHives, h.Name)

@@ -62,7 +62,7 @@ func (a *App) isRollingBack(c Caller) bool {
 	case v != nil:
 		return v.Withdrawn || v.isLive() && v.Restores != 0
 	}
-	return !a.WithdrawnAt.IsZero() && (a.Run != nil || c.Now.Sub(a.WithdrawnAt).Abs() < settleTime)
+	return !a.WithdrawnAt.IsZero() && (a.Rollout != nil || c.Now.Sub(a.WithdrawnAt).Abs() < settleTime)
 }
 
 // RollbackTarget returns the version whose config a rollback gives to the hives, or 0 if there is none.
@@ -180,7 +180,7 @@ func (a *App) returnTo(target *Version, config wire.Config, c Caller) error {
 		if err := a.addVersion(config, c, fmt.Sprintf("created as a rollback to version %d", target.Number)); err != nil {
 			return err
 		}
-		a.Candidate.Restores = target.Number
+		a.Candidate.Restores, a.Candidate.NeedsRelease = target.Number, false
 	}
 	return nil
 }

@@ -25,6 +25,10 @@ type world struct {
 	apps     int    // how many have been created
 	secret   string // the newest version of every secret
 
+	runs     map[string]*modelRun // by ID
+	commands []*modelRun          // those that have started
+	hang     bool                 // no command exits
+
 	onWrite func(*modelHive, Write) // called before the app changes a hive
 }
 
@@ -34,6 +38,7 @@ type modelHive struct {
 	revision  uint64
 	agent     wire.Agent
 	silent    bool
+	drained   bool
 	old       bool   // it reports no features
 	rejects   string // a version, of the config or of its secret, that fails only on this hive
 	wasActive bool   // what it last reported, if it is silent
@@ -54,7 +59,7 @@ type modelRollout struct {
 func newWorld(roles ...string) *world {
 	w := &world{
 		now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), app: &App{}, rollouts: map[string]*modelRollout{}, started: map[string]bool{},
-		secret: "s1", onWrite: func(*modelHive, Write) {},
+		runs: map[string]*modelRun{}, secret: "s1", onWrite: func(*modelHive, Write) {},
 	}
 	for i, role := range roles {
 		w.hives = append(w.hives, &modelHive{name: "h" + string(rune('1'+i)), labels: map[string]string{"role": role}})
@@ -92,7 +97,7 @@ func (w *world) observe() Observation {
 	}
 	for _, h := range w.hives {
 		seen := Hive{
-			Name: h.name, Labels: h.labels, Revision: h.revision, State: h.agent.State, Sync: fleet.InSync, InSyncFor: time.Hour,
+			Name: h.name, Labels: h.labels, Drained: h.drained, Revision: h.revision, State: h.agent.State, Sync: fleet.InSync, InSyncFor: time.Hour,
 			HasReport: true, WasActive: h.wasActive, Features: append(agentconfig.Features(), wire.FeatureRunner),
 		}
 		if h.agent.State != "" {
@@ -147,7 +152,9 @@ func definition(version, role, onFailure string) wire.AppApply {
 
 func (w *world) apply(def wire.AppApply) error {
 	w.apps++
-	return w.update(func(a *App, c Caller) error { return a.Apply(def, w.pin(def.Config), "id"+string(rune('a'+w.apps)), c) })
+	return w.update(func(a *App, c Caller) error {
+		return a.Apply(def, w.pin(WithSchedule(def)), "id"+string(rune('a'+w.apps)), c)
+	})
 }
 
 func (w *world) pin(config wire.Config) wire.Config {
@@ -195,6 +202,14 @@ func (w *world) decide() (effects []func()) {
 				w.onWrite(h, write)
 				w.declare(h, write.Agent)
 			}
+		})
+	}
+	for _, r := range d.Runs {
+		effects = append(effects, func() {
+			reply, problem := w.answer(r)
+			next := base.Clone()
+			next.ObserveRun(r.ID, reply, problem, w.now)
+			save(next)
 		})
 	}
 	return effects

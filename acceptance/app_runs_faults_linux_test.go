@@ -1,0 +1,78 @@
+//go:build faults
+
+package acceptance
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"muster/runtime/natstest"
+	"muster/wire"
+)
+
+// An agent waits for its first address, keeps the last known one through an outage and a reboot, and is
+// reported while it holds one that is gone.
+func TestApps_AddressOfAService(t *testing.T) {
+	t.Parallel()
+	c := startAppCluster(t)
+	applyApp(t, c.nc, "web", webApp(`{"command":["sh","-c","echo $DB $(cat port) >>starts; echo $$ >pid; exec sleep 600"],`+
+		`"env":{"DB":{"service":"db"},"PORT":{"service":"db","part":"port"}},"files":{"port":{"template":"{{PORT}}"}}}`))
+	waitApp(t, c.nc, "web", func(s *wire.AppStatus) bool {
+		return len(s.Agents) > 0 && strings.Contains(s.Agents[0].Detail, "no address of the service db is known yet")
+	})
+	c.asOperator("resolve", "define", "db", "--static", "a=127.0.0.1:1")
+	waitApp(t, c.nc, "web", appIs(wire.AppHealthy, 1, 1))
+
+	c.asOperator("resolve", "define", "db", "--static", "b=127.0.0.1:2")
+	natstest.Eventually(t, clusterLimit, "status names the address that is gone", func() bool {
+		p := c.run("status", "--context", c.operator)
+		return p.exitCode == 1 && strings.Contains(p.out.String(), "holds the address 127.0.0.1:1 of the service db, which is gone")
+	})
+
+	c.stop(0, syscall.SIGTERM)
+	c.hive.signal(syscall.SIGKILL)
+	c.hive.waitExit(startLimit)
+	killAgentsIn(c.path("h1"))
+	c.startHive("h1", "--offline-start")
+	c.waitFile("h1/agents/web/starts", "127.0.0.1:1 1\n127.0.0.1:2 2\n")
+	c.start(0).waitReady()
+	waitApp(t, c.nc, "web", appIs(wire.AppHealthy, 1, 1))
+}
+
+func TestApps_HostDiesDuringARelease(t *testing.T) {
+	t.Parallel()
+	c := startAppCluster(t)
+	hives := map[string]*program{"h1": c.hive, "h2": c.startHive("h2", "--token", c.asAdmin("user", "add", "hive:h2", "--labels", "role=web"))}
+	apply := func(version int) []string {
+		return []string{"apply", "--context", c.operator, "-f", c.writeFile("web.yaml", fmt.Sprintf(`app: web
+select: {role: web}
+release: [sh, -c, 'echo $MUSTER_HIVE >>%s/releases; echo $PPID >%[1]s/shell; test $V != 2 || sleep 600']
+config: {command: [sleep, 600], env: {V: %d}}
+rollout: {healthy_for: 100ms}
+`, c.dir, version))}
+	}
+	c.must(apply(1)...)
+	waitApp(t, c.nc, "web", appIs(wire.AppHealthy, 1, 2))
+	p := c.launch(apply(2)...)
+	s := waitApp(t, c.nc, "web", func(s *wire.AppStatus) bool { return s.Runs[0].Version == 2 && s.Runs[0].State == wire.RunRunning })
+	hive := s.Runs[0].Hive
+	c.waitFile("releases", hive+"\n"+hive+"\n")
+	hives[hive].signal(syscall.SIGKILL)
+	if p.waitExit(clusterLimit) != 4 || !strings.Contains(p.err.String(), "run 2 on "+hive+" has an unknown outcome") {
+		t.Errorf("exit %d: %s", p.exitCode, p.err)
+	}
+	text, _ := os.ReadFile(c.path("shell"))
+	shell, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+	if shell <= 1 || syscall.Kill(-shell, syscall.SIGKILL) != nil {
+		t.Fatalf("cannot kill the release, process %d", shell)
+	}
+	c.startHive(hive)
+	s = waitApp(t, c.nc, "web", func(s *wire.AppStatus) bool { return !s.Runs[0].Ended.IsZero() })
+	if c.waitFile("releases", hive+"\n"+hive+"\n"); s.State != wire.AppFailed || s.Runs[0].State != wire.RunUnknown || s.Versions[0].Hives != 0 {
+		t.Errorf("after the host's return: %+v", s)
+	}
+}

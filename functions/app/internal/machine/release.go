@@ -1,0 +1,84 @@
+package machine
+
+import (
+	"fmt"
+
+	"muster/wire"
+)
+
+// This file runs the release command of a candidate. The candidate's rollout starts only after that run
+// has succeeded, and a candidate gets at most one run.
+
+// awaits reports whether the candidate is waiting for this run.
+func (a *App) awaits(r *Run) bool { return a.awaitsRelease() && a.Candidate.ReleaseRun == r.Run }
+
+func (a *App) awaitsRelease() bool { return a.Candidate.isLive() && a.Candidate.NeedsRelease }
+
+// inheritRelease keeps a restart from rolling out a config whose release has not succeeded, and from
+// repeating a release that is under way. old is the previous candidate, or nil.
+func (a *App) inheritRelease(old *Candidate) {
+	if c := a.Candidate; old != nil && old.NeedsRelease && sameConfig(&old.Version, &c.Version) {
+		if r := a.run(old.ReleaseRun); old.isLive() && r != nil && r.Allowed {
+			c.ReleaseRun = r.Run
+		}
+		c.NeedsRelease = true
+	}
+}
+
+// release starts the candidate's release run, and acts on its outcome.
+func (p *pass) release() {
+	if !p.awaitsRelease() || p.Removed {
+		return
+	}
+	c := p.Candidate
+	switch r := p.run(c.ReleaseRun); {
+	case r == nil && p.Release == nil:
+		c.NeedsRelease = false
+	case r == nil:
+		p.startRelease()
+	case r.State == wire.RunSucceeded:
+		c.NeedsRelease = false
+		p.record(p.Now, "", "release command of version %d succeeded", c.Number)
+	case r.State == wire.RunFailed, r.State == wire.RunUnknown:
+		p.fail(wire.RolloutStatus{Message: "its release command failed"})
+		c.RollBack = p.Policy.OnFailure == wire.OnFailureRollback
+	}
+}
+
+// startRelease waits for an earlier release, unless its outcome is unknown. The user has then asked for this one.
+func (p *pass) startRelease() {
+	earlier := p.activeRun(wire.RunRelease)
+	h, _ := p.chooseHive(wire.RunRelease, "")
+	if h == nil || earlier != nil && earlier.State != wire.RunUnknown {
+		return
+	} else if earlier != nil {
+		earlier.Ended = p.Now.UTC()
+	}
+	p.addRun(wire.AppRun{Kind: wire.RunRelease, Version: p.Candidate.Number, Hive: h.Name, Command: p.Release, By: p.Candidate.By}, p.Now)
+	p.Candidate.ReleaseRun = p.LastRun
+}
+
+// describeRelease returns the state of an app whose candidate waits for its release.
+func (p *pass) describeRelease() (state, message string) {
+	waits := fmt.Sprintf("version %d waits for its release command", p.Candidate.Number)
+	if r := p.activeRun(wire.RunRelease); r != nil && (p.awaits(r) || r.State != wire.RunUnknown) {
+		return wire.AppUpdating, waits + ": " + r.describe()
+	} else if h, why := p.chooseHive(wire.RunRelease, ""); h == nil && p.Candidate.ReleaseRun == 0 && p.Now.Sub(p.Candidate.Created) >= declareWait {
+		return wire.AppWaiting, waits + ", but " + why
+	}
+	return wire.AppUpdating, waits
+}
+
+// describeFailedRelease describes a candidate that has failed before its rollout, or returns "".
+func (p *pass) describeFailedRelease() string {
+	c := p.Candidate
+	r := p.run(c.ReleaseRun)
+	if !c.NeedsRelease || c.Withdrawn || r == nil || r.State == wire.RunPending && !r.Allowed {
+		return ""
+	}
+	advice := "Apply a fix"
+	if r.State != wire.RunFailed {
+		advice = "Check what it has done; applying again repeats it"
+	}
+	return fmt.Sprintf("version %d reached no hive, because of its release command: %s. %s", c.Number, r.describe(), advice)
+}

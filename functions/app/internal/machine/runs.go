@@ -1,0 +1,254 @@
+package machine
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/internal/fleet"
+	"muster/wire"
+)
+
+// This file follows the app's runs. A run starts in two saved steps: the hive prepares it, and only then
+// is it allowed to start. Until that permission is saved, a run can be given up without doubt. After
+// it, only the hive can say what happened.
+
+// Run is the stored state of a run.
+type Run struct {
+	wire.AppRun
+	Allowed      bool      `json:"allowed,omitzero"`        // the hive may have been asked to start it
+	Cancel       string    `json:"cancel,omitzero"`         // why it must be stopped
+	NoReplySince time.Time `json:"no_reply_since,omitzero"` // of the first of the latest requests without a reply
+}
+
+// RunRequest is a request to a hive. Its outcome goes to [App.ObserveRun].
+type RunRequest struct {
+	Hive string
+	wire.RunRequest
+}
+
+const (
+	keptRuns       = 10 // of each kind
+	maxCommandSize = 4 << 10
+	// A run is polled often for eagerPolling, because a user may be waiting for it.
+	eagerPolling = 10 * time.Second
+)
+
+func (r Run) isActive() bool { return r.Ended.IsZero() }
+
+// run returns the run with this number, or nil.
+func (a *App) run(number int) *Run {
+	return a.latestRun(func(r Run) bool { return r.Run == number })
+}
+
+func (a *App) latestRun(matches func(Run) bool) *Run {
+	if i := slices.IndexFunc(a.Runs, matches); i >= 0 {
+		return &a.Runs[i]
+	}
+	return nil
+}
+
+// activeRun returns the run of a kind that has not ended, or nil.
+func (a *App) activeRun(kind string) *Run {
+	return a.latestRun(func(r Run) bool { return r.Kind == kind && r.isActive() })
+}
+
+// addRun numbers a run and stores it. The ID includes the time, because a restore makes numbers repeat.
+func (a *App) addRun(r wire.AppRun, now time.Time) {
+	a.LastRun++
+	r.Run, r.ID, r.Created, r.State = a.LastRun, fmt.Sprintf("%d-%x", a.LastRun, uint64(now.UnixMicro())), now.UTC(), cmp.Or(r.State, wire.RunPending)
+	count := 0
+	a.Runs = slices.DeleteFunc(slices.Insert(a.Runs, 0, Run{AppRun: r}), func(old Run) bool {
+		if old.Kind == r.Kind {
+			count++
+		}
+		return old.Kind == r.Kind && count > keptRuns && !old.isActive()
+	})
+}
+
+func checkCommand(field string, command []string) error {
+	switch text := strings.Join(command, " "); {
+	case len(command) == 0 || command[0] == "" || strings.Contains(text, "\x00"):
+		return wire.Invalid(field, "%s must be a program and its arguments, without NUL", field)
+	case len(text) > maxCommandSize:
+		return wire.Invalid(field, "%s has %d bytes, the limit is %d; ship a script instead", field, len(text), maxCommandSize)
+	}
+	return nil
+}
+
+// StartRun adds a run that a user has requested.
+func (a *App) StartRun(request wire.AppRunStart, o Observation, c Caller) error {
+	p, run := newPass(a, o), wire.AppRun{Kind: wire.RunCommand, Command: request.Command, By: c.By}
+	if len(request.Command) == 0 && p.good.schedule != "" {
+		run.Kind = wire.RunSchedule
+	} else if len(request.Command) == 0 {
+		return wire.Invalid("command", "app %s has no good version with a schedule, so give a command: muster app run %[1]s -- COMMAND", o.Name)
+	} else if err := checkCommand("command", request.Command); err != nil {
+		return err
+	}
+	active := slices.DeleteFunc(slices.Clone(a.Runs), func(r Run) bool { return r.Kind != run.Kind || !r.isActive() })
+	switch {
+	case a.Paused:
+		return wire.Errorf(wire.AppState, "app %s was restored from a backup; first apply its newest files, or run muster app resume %[1]s", o.Name)
+	case run.Kind == wire.RunSchedule && len(active) > 0:
+		return wire.Errorf(wire.AppState, "%s; wait for it, or run muster app cancel %s %d", active[0].describe(), o.Name, active[0].Run)
+	case len(active) >= keptRuns:
+		return wire.Errorf(wire.AppState, "app %s has %d runs that have not ended; see muster app status %[1]s, and end one with muster app cancel", o.Name, len(active))
+	}
+	h, why := p.chooseHive(run.Kind, request.Hive)
+	if h == nil {
+		return wire.Errorf(wire.AppState, "%s", why)
+	}
+	run.Hive, run.Version = h.Name, h.Version
+	a.addRun(run, c.Now)
+	return nil
+}
+
+// CancelRun has a run stopped. It gives up one whose hive does not reply.
+func (a *App) CancelRun(number int, c Caller) error {
+	r := a.run(number)
+	if r == nil {
+		return wire.Invalid("run", "the app keeps no run %d; muster app status lists its runs", number)
+	} else if r.isActive() {
+		r.Cancel = cmp.Or(r.Cancel, strings.TrimSuffix("it was cancelled by "+c.By, " by "))
+	}
+	return nil
+}
+
+// chooseHive returns the hive for a run, or why there is none. It prefers a healthy hive, and then the hive
+// of the latest run of that kind, so that what a scheduled command writes stays together.
+func (p *pass) chooseHive(kind, only string) (best *Hive, why string) {
+	last := p.latestRun(func(r Run) bool { return r.Kind == kind && r.Hive != "" })
+	rank := func(h *Hive) int {
+		return slices.Index([]bool{h.Sync == fleet.InSync && h.Up && last != nil && last.Hive == h.Name, h.Sync == fleet.InSync && h.Up, true}, true)
+	}
+	if why = "no hive is selected"; only != "" {
+		why = fmt.Sprintf("%.64q is not one of the app's selected hives", only)
+	}
+	for _, h := range slices.Backward(p.selected) {
+		if only != "" && h.Name != only {
+			continue
+		} else if obstacle := p.obstacle(kind, h); obstacle != "" {
+			why = "no hive can run it: " + h.Name + " " + obstacle
+		} else if best == nil || rank(h) <= rank(best) {
+			best = h
+		}
+	}
+	return best, why
+}
+
+// obstacle returns why a run cannot use the hive, or "".
+func (p *pass) obstacle(kind string, h *Hive) string {
+	switch {
+	case h.Sync == fleet.Silent:
+		return "is not reporting"
+	case !slices.Contains(h.Features, wire.FeatureRuns), kind == wire.RunRelease && p.candidate.missing(h) != nil && slices.Contains(h.Features, wire.FeatureRunner):
+		return "needs an upgrade"
+	case !slices.Contains(h.Features, wire.FeatureRunner):
+		return "runs without --run"
+	case kind == wire.RunRelease && h.needsJoin():
+	case !h.isOpen() || h.State != wire.Up:
+		return "does not have the agent up"
+	case kind == wire.RunSchedule && (h.Sync != fleet.InSync || !p.good.isOn(h) && (!p.candidate.isOn(h) || p.candidate.schedule == "")):
+		return strings.TrimSuffix("is not in sync with the app: "+h.Error, ": ")
+	}
+	return ""
+}
+
+// followRuns cancels the runs that are no longer wanted, and ends those about which no hive can say more.
+func (p *pass) followRuns() {
+	for i := range p.Runs {
+		r := &p.Runs[i]
+		if !r.isActive() {
+			continue
+		}
+		h := p.hive(r.Hive)
+		isLost := h == nil || !r.NoReplySince.IsZero() && p.Now.Sub(r.NoReplySince) >= wire.ReportStale
+		switch {
+		case r.Cancel != "":
+		case p.Removed:
+			r.Cancel = "the app was removed"
+		case r.Kind == wire.RunRelease && !r.Allowed && !p.awaits(r):
+			r.Cancel = "its version was superseded or withdrawn"
+		case r.Kind != wire.RunRelease && h != nil && h.isOpen() && h.State != wire.Up:
+			r.Cancel = "its agent was set " + string(cmp.Or(h.State, wire.Offline))
+		case r.State == wire.RunPending && (isLost && !r.Allowed || p.Now.Sub(r.Created) >= p.pace.Deadline && !isLost):
+			r.Cancel = strings.TrimSuffix("it did not start in time: "+r.Detail, ": ")
+		}
+		switch {
+		case r.Cancel != "" && !r.Allowed:
+			r.State, r.Cancelled, r.Detail, r.Ended = wire.RunFailed, true, r.Cancel, p.Now.UTC()
+		case isLost:
+			r.State, r.Detail = wire.RunUnknown, "its hive has not replied since "+cmp.Or(r.NoReplySince, p.Now).UTC().Format(time.RFC3339)
+			if h == nil || r.Cancel != "" {
+				r.Ended = p.Now.UTC()
+			}
+		}
+	}
+}
+
+// pollRuns requests the next step of each active run, and returns when to do so again, or 0.
+func (p *pass) pollRuns() (recheck time.Duration) {
+	for i := range p.Runs {
+		r := &p.Runs[i]
+		if !r.isActive() {
+			continue
+		}
+		if recheck = cmp.Or(recheck, recheckLater/2); p.Now.Sub(r.Created) < eagerPolling || r.Cancel != "" {
+			recheck = recheckSoon
+		}
+		request := wire.RunRequest{ID: r.ID, Kind: r.Kind, Step: wire.RunStepPrepare, Command: r.Command}
+		switch {
+		case r.State == wire.RunUnknown && p.hive(r.Hive).Sync == fleet.Silent: // a timeout would delay all apps
+			continue
+		case r.Cancel != "":
+			request.Step = wire.RunStepCancel
+		case r.Allowed:
+			request.Step = wire.RunStepStart
+		}
+		if p.awaits(r) {
+			request.Config = p.Candidate.Config
+		}
+		p.decision.Runs = append(p.decision.Runs, RunRequest{r.Hive, request})
+	}
+	return recheck
+}
+
+// ObserveRun updates the app with a hive's reply to a [RunRequest], or with why there was none.
+func (a *App) ObserveRun(id string, reply wire.RunReply, problem string, now time.Time) {
+	r := a.latestRun(func(r Run) bool { return r.ID == id })
+	if problem != "" {
+		if r.NoReplySince = cmp.Or(r.NoReplySince, now.UTC()); r.State != wire.RunUnknown {
+			r.Detail = problem
+		}
+		return
+	}
+	r.NoReplySince, r.State, r.Detail, r.ExitCode = time.Time{}, reply.State, reply.Detail, reply.ExitCode
+	switch reply.State {
+	case wire.RunPending:
+		r.Allowed = r.Allowed || reply.Prepared
+	case wire.RunRunning, wire.RunSucceeded, wire.RunFailed:
+		if r.Allowed = true; reply.State != wire.RunRunning {
+			r.Ended = now.UTC()
+		}
+		if r.Cancelled = reply.Cancelled; r.Cancelled {
+			r.Detail = cmp.Or(r.Cancel, "its hive has stopped it")
+		}
+	default:
+		r.State, r.Ended = wire.RunUnknown, now.UTC()
+	}
+}
+
+// describe names a run and its state, for a message.
+func (r Run) describe() string {
+	text := map[string]string{
+		wire.RunPending: "is starting", wire.RunRunning: "is still running", wire.RunUnknown: "has an unknown outcome", wire.RunMissed: "was missed",
+	}[r.State]
+	subject := fmt.Sprint("run ", r.Run)
+	if r.Hive != "" {
+		subject += " on " + r.Hive
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%s %s: %s", subject, cmp.Or(text, r.State), r.Detail), ": ")
+}
