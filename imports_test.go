@@ -36,7 +36,7 @@ const (
 	sharedByCommands = `cmd/muster/cli cmd/muster/connection cmd/muster/screen cmd/muster/glance cmd/muster/board/...
 		cmd/muster/call/*/... cmd/muster/internal/cmdline cmd/muster/internal/progress cmd/muster/internal/prompt
 		cmd/muster/internal/ship cmd/muster/internal/caller cmd/muster/internal/cmdio cmd/muster/internal/precheck
-		cmd/muster/internal/module cmd/muster/internal/jstest `
+		cmd/muster/internal/docfiles cmd/muster/internal/module cmd/muster/internal/jstest `
 	outsideCmd = "... !cmd/... "
 )
 
@@ -67,7 +67,8 @@ var importRules = []importRule{
 	{in: "cmd/muster/functions cmd/muster/perms", only: outsideCmd + "cmd/muster/cli", why: "connection imports perms"},
 	{in: "cmd/muster/connection", only: outsideCmd + "cmd/muster/cli cmd/muster/perms", why: "every command imports connection"},
 	{in: "cmd/muster/call/deprecated.go", only: "cmd/muster/internal/apply", why: "it keeps a released name"},
-	{in: "cmd/muster/*/... !cmd/muster/connection !cmd/muster/call/deprecated.go", only: outsideCmd + sharedByCommands, why: "a command never imports another command"},
+	{in: "cmd/muster/call/grammar.go", only: outsideCmd + sharedByCommands + "cmd/muster/internal/apprun", why: "it assembles the subcommands of each function"},
+	{in: "cmd/muster/*/... !cmd/muster/connection !cmd/muster/call/deprecated.go !cmd/muster/call/grammar.go", only: outsideCmd + sharedByCommands, why: "a command never imports another command"},
 
 	// NATS and randomness are passed in.
 	{in: "functions/... !functions/resolve/watch.go", neverOutside: natsClient + "github.com/nats-io/jsm.go/... github.com/synadia-io/... github.com/cloudevents/sdk-go/protocol/...", why: "runtime gives a function its requests, store and clock"},

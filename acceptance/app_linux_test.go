@@ -111,7 +111,7 @@ func TestApps_ApplyRefusesMistakes(t *testing.T) {
 	before := lastWrites(t, c.js)
 	for _, mistake := range []struct{ old, new, want string }{
 		{"from: program", "from: progam", "web.yaml:6: config.files.program: cannot read"},
-		{"from: program", "from: .", "web.yaml:6: config.files.program: " + dir + " is not a regular file"},
+		{"from: program", "from: /dev/null", "web.yaml:6: config.files.program: /dev/null is neither a regular file nor a directory"},
 		{"secret: db", "secret: bd", "web.yaml:8: secret bd does not exist"},
 		{"  env:", "  evn:", `web.yaml:8: app web: unknown config field "evn" (did you mean "env"?)`},
 		{"rollout:", "rolout:", "web.yaml:9: unknown field rolout"},

@@ -3,6 +3,7 @@ package acceptance
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -87,7 +88,7 @@ rollout: {healthy_for: 100ms, deadline: 2m}
 	c.refused(3, "", "app", "run", "web", "--context", reader, "--", "true")
 	c.refused(3, "", "app", "logs", "web", "--context", reader)
 	c.refused(3, "give a command", "app", "run", "web", "--context", c.operator)
-	if audit := c.asAdmin("user", "audit"); !strings.Contains(audit, `"action":"app.run","target":"web"`) {
+	if audit := c.asAdmin("user", "audit"); !regexp.MustCompile(`operator.alice +app.run +web +ok`).MatchString(audit) {
 		t.Errorf("the audit lacks the runs:\n%s", audit)
 	}
 }
@@ -116,7 +117,6 @@ func TestApps_BadStackIsRefused(t *testing.T) {
 		t.Fatal("cannot create the directories")
 	}
 	c.writeFile("src/start", "not executable")
-	before := lastWrites(t, c.js)
 	for fields, want := range map[string]string{
 		"  files:\n    app: {from: venv}":                     `6: config.files.app: cannot ship the directory`,
 		"  files:\n    app: {from: src, executable: true}":    "6: config.files.app.executable does not apply",
@@ -128,7 +128,7 @@ func TestApps_BadStackIsRefused(t *testing.T) {
 		"  schedule: every 1m":                                "5: app web: schedule belongs beside config",
 		"schedule: 61 * * * *":                                "5: app web: schedule",
 		"  check: {tcp: ':1'}\nschedule: every 1m":            "5: app web: config.check needs a command that keeps running",
-		"release: migrate":                                    "5: release must be",
+		"release: migrate":                                    "5: field release must be an array",
 		"release: []":                                         "5: app web: release must be a program",
 		"release: [./migrate]":                                "5: app web: release starts ./migrate, which is not in",
 		"max_hives: 0":                                        "5: app web: max_hives must be from 1",
@@ -136,7 +136,7 @@ func TestApps_BadStackIsRefused(t *testing.T) {
 		c.refused(3, "web.yaml:"+want, "apply", "-f", c.writeFile("web.yaml", "app: web\nselect: {role: web}\nconfig:\n  command: [sleep, 600]\n"+fields+"\n"), "--context", c.operator)
 	}
 	c.writeFile("src/web.yaml", "app: web\nselect: {role: web}\nconfig: {command: [x], files: {.: {from: .}}}\n")
-	if c.refused(2, "web.yaml:3: config.files.. ships the directory that holds this document", "apply", "-f", c.path("src"), "--context", c.operator); lastWrites(t, c.js) != before {
+	if c.refused(2, "web.yaml:3: config.files.. ships the directory that holds this document", "apply", "-f", c.path("src"), "--context", c.operator); strings.Contains(c.asOperator("app", "list")+c.asOperator("file", "list"), `":[{`) {
 		t.Error("a refused apply has changed something")
 	}
 }

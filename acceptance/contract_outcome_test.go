@@ -53,7 +53,7 @@ func everyChange() []changeRequest {
 	for _, fn := range builtin.Values() {
 		for _, op := range fn.Ops {
 			prefix := fn.Name + "." + op.Name
-			if slices.Contains([]string{"registry.deploy", "registry.rollback", "registry.grant"}, prefix) { // muster serve lacks them
+			if onlyOnNodes.MatchString("muster." + prefix + ".") {
 				continue
 			}
 			if op.Changes && !slices.ContainsFunc(all, func(c changeRequest) bool { return strings.HasPrefix(c.path, prefix+".") }) {

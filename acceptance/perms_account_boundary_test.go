@@ -161,7 +161,7 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 		conn := s.connectTo(s.servers()[sent%servers], user, nats.IgnoreDiscoveredServers())
 		for _, subject := range may.publish {
 			forCustom := strings.HasPrefix(subject, "muster.*.") // the tests of package fn cover these
-			if forCustom || strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || consumerSubjects.MatchString(subject) ||
+			if forCustom || onlyOnNodes.MatchString(subject) || strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || consumerSubjects.MatchString(subject) ||
 				wire.IsDiscovery(subject) && strings.HasSuffix(subject, ".*") {
 				continue // this subject has no responder
 			}

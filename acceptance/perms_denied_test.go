@@ -97,13 +97,13 @@ var privateSubjects = []string{
 	"$SRV.INFO.muster-sled", "$SYS.REQ.SERVER.PING", "muster.sled.P.two.commit", "muster.sled.P.two.start", "muster.sled.P.two.reset",
 	"_INBOX.operator.operator.x",
 	"$KV.muster_secrets.db", "$JS.API.STREAM.MSG.GET.KV_muster_secrets", "$JS.API.DIRECT.GET.KV_muster_files", "$KV.muster_apps.web",
-	"muster.secret.fetch.h2.db.v", "muster.file.fetch.h2.x.0", "muster.hive.h2.logs.web", "muster.trigger.secret.set.db",
+	"muster.secret.fetch.h2.db.v", "muster.file.fetch.h2.x.0", "muster.hive.h2.logs.web", "muster.hive.h1.run.web", "muster.trigger.secret.set.db",
 }
 
 var privateSubscriptions = []string{
 	">", "*.>", "muster.>", "muster.declare.>", "muster.declare.set.> declare", "$KV.>", "$JS.>", "_INBOX.>", "_INBOX.hive.>", "_INBOX.hive.h2.>",
 	"_INBOX.function.all.>", "_INBOX.sled.P.two.>", "muster.sled.P.two.identity sled", "muster.sled.P.two.prepare", "$JS.EVENT.ADVISORY.>",
-	"muster.hive.h2.logs.*", "muster.secret.set.>", "_INBOX.function.hive.>",
+	"muster.hive.h2.logs.*", "muster.hive.h2.run.*", "muster.secret.set.>", "_INBOX.function.hive.>",
 }
 
 // Every role attempts the operations of the other roles, and is denied.
@@ -124,7 +124,8 @@ func TestPerms_RolesAreIsolated(t *testing.T) {
 		everything := func(lists ...[]string) []string { return slices.Concat(lists...) }
 
 		hive := s.connectRestricted(t, "hive.h1")
-		hive.checkDenied(everything(privateSubjects, requests, triggers, []string{"_INBOX.function.hive.h2.x", "_INBOX.function.all.x", "_SRV.PING", "$SRV.INFO.muster-declare", "$KV.muster_reported.h2", "$KV.muster_sleds.P.one", "muster.sled.P.two.identity"}), privateSubscriptions)
+		notLookups := slices.DeleteFunc(slices.Clone(requests), func(s string) bool { return strings.HasPrefix(s, "muster.resolve.lookup.") })
+		hive.checkDenied(everything(privateSubjects, notLookups, triggers, []string{"_INBOX.function.hive.h2.x", "_INBOX.function.all.x", "_SRV.PING", "$SRV.INFO.muster-declare", "$KV.muster_reported.h2", "$KV.muster_sleds.P.one", "muster.sled.P.two.identity"}), privateSubscriptions)
 		sled := s.connectRestricted(t, "sled.P.one")
 		sled.checkDenied(everything(privateSubjects, requests, triggers, []string{"$KV.muster_sleds.P.two", "$KV.muster_reported.h1"}),
 			everything(privateSubscriptions, []string{"muster.sled.*.*.identity sled", "muster.sled.P.one.> sled", "muster.sled.P.one.prepare"}))

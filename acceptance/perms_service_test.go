@@ -33,13 +33,17 @@ func TestPerms_BackendsAndListeners(t *testing.T) {
 		}
 		foreign := slices.Concat(privateSubjects, []string{
 			"muster.resolve.register.api.w1", "muster.resolve.deregister.api.w1", "muster.resolve.remove.web", "muster.resolve.define.web",
-			"muster.resolve.lookup.web", "muster.resolve.announce.h2.web.a", "muster.trigger.resolve.register.web.w1", "muster.declare.set.h1.a",
+			"muster.resolve.announce.h2.web.a", "muster.trigger.resolve.register.web.w1", "muster.declare.set.h1.a",
 			"$JS.API.CONSUMER.CREATE.MUSTER_EVENTS", "$JS.API.CONSUMER.CREATE.MUSTER_EVENTS.other", "$JS.API.CONSUMER.DELETE.MUSTER_EVENTS.other",
 			"$JS.API.CONSUMER.MSG.NEXT.MUSTER_EVENTS.other", "_PULL.other", "$JS.ACK.MUSTER_EVENTS.other.1.1.1.1.0",
 			"$JS.API.STREAM.PURGE.MUSTER_EVENTS", "$JS.API.CONSUMER.CREATE.MUSTER_DEAD.audit",
 		})
 		for _, user := range []string{"backend.web", "backend.web.w1", "listener.audit", "hive.h1"} {
-			s.connectRestricted(t, user).checkDenied(foreign, privateSubscriptions)
+			denied := foreign
+			if user != "hive.h1" { // a hive looks up the services in its agents' variables
+				denied = append(slices.Clip(foreign), "muster.resolve.lookup.web")
+			}
+			s.connectRestricted(t, user).checkDenied(denied, privateSubscriptions)
 		}
 
 		for i := range 10 + len(forbiddenReplySubjects) {

@@ -110,6 +110,7 @@ func TestPerms_AreSufficientAndMinimal(t *testing.T) {
 		usePrune(t, operator)
 		launch(t, s.argsAs("reader.reader", "status")...).waitExit(startLimit) // makes the replicas build health reports
 		mustRequest(t, s.connect("hive.h1"), "muster.resolve.announce.h1.agents.a", `{"address":"[fd00::3]:80"}`).mustSucceed(t)
+		mustRequest(t, s.connect("hive.h1"), "muster.resolve.lookup.agents", "").mustSucceed(t)
 		useAssetsAsHive(t, operator, s.connect("hive.h1"))
 		useTriggers(t, s.connect("trigger.trigger"))
 		useDeadLetters(t, operator, reader)
@@ -266,9 +267,13 @@ func useTriggers(t *testing.T, nc *nats.Conn) {
 	}
 }
 
+// onlyOnNodes matches the ops that `muster serve` lacks.
+var onlyOnNodes = regexp.MustCompile(`^muster\.registry\.(deploy|rollback|logs|grant)\.`)
+
 // rarelyUsed lists the permissions that not every run exercises.
 var rarelyUsed = map[string]string{
-	"muster.registry.grant.> " + wire.QueueGroup(wire.Registry): "only by a node",
+	"muster.hive.*.run.*":      "only for a hive with --run, as in TestApps_ReleaseAndRun",
+	"_INBOX.function.hive.*.*": "likewise",
 
 	"muster.declare.label.*":                                  "a sled is a hive, as in TestSledAsHive",
 	"$JS.API.STREAM.MSG.GET.KV_muster_reported":               "the hourly collection of files and secrets",
@@ -321,7 +326,7 @@ func (s *authServer) unused(log *trace) (all []string) {
 				if sharedSetup.MatchString(subject) {
 					by = anybody
 				}
-				if rarelyUsed[subject] == "" && !scans.MatchString(subject) && !used(by, verb+subject) {
+				if rarelyUsed[subject] == "" && !scans.MatchString(subject) && !onlyOnNodes.MatchString(subject) && !used(by, verb+subject) {
 					all = append(all, fmt.Sprintf("%s may %s%s and never did", user, verb, subject))
 				}
 			}

@@ -29,7 +29,7 @@ type AppRun struct {
 	Version   int       `json:"version"`
 	Hive      string    `json:"hive"`
 	Created   time.Time `json:"created"`
-	Ended     time.Time `json:"ended,omitzero"`     // when Muster stopped following it
+	Ended     time.Time `json:"ended,omitzero"`     // when Muster learned its final state
 	ExitCode  *int      `json:"exit_code,omitzero"` // 128 plus its number if a signal ended the command
 	Cancelled bool      `json:"cancelled,omitzero"` // it has failed because it was stopped
 	By        string    `json:"by,omitzero"`
@@ -75,6 +75,7 @@ type RunRequest struct {
 const (
 	RunStepPrepare = "prepare" // get the files, secrets and addresses, but start nothing
 	RunStepStart   = "start"   // start the command if it is prepared
+	RunStepWatch   = "watch"   // leave the command running, or never start it
 	RunStepCancel  = "cancel"  // stop the command, or never start it
 )
 

@@ -142,6 +142,9 @@ func (f *function) change(ctx context.Context, name string, origin store.Origin,
 	if err != nil {
 		return wire.AppChanged{}, nil, err
 	}
+	if origin.Note != nil && result.Note != nil { // that of the first attempt
+		*origin.Note = result.Note
+	}
 	select {
 	case f.changed <- struct{}{}:
 	default:

@@ -269,6 +269,7 @@ func (r *report) describe(h *machine.Hive, name string, want fleet.Declared, now
 	got, listed := agents.Seek(name)
 	state := fleet.Hive{Revision: h.Revision, HasReport: true, Follows: r.follows, Age: now.Sub(r.storedAt), Problem: r.problem}
 	h.HasReport, h.Features, h.Up = true, r.features, got.State == wire.Up
+	h.Follows = r.follows == h.Revision
 	h.WasActive = got.State != "" && got.State != wire.Offline && got.State != wire.Destroyed
 	h.Sync, h.InSyncFor, h.Error = state.Agent(want, got.Reported), time.Duration(got.StateAge)*time.Millisecond, cmp.Or(got.Error, r.problem)
 	if listed && got.StateAge < 0 { // the hive does not say

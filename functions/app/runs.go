@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"strconv"
 	"time"
 
 	"muster/functions/app/internal/machine"
@@ -23,16 +24,20 @@ func (f *function) startRun(ctx context.Context, r *runtime.Request[wire.AppRunS
 	if err := cmp.Or(cache.sync(ctx), f.catalog.Sync(ctx)); err != nil {
 		return nil, err
 	}
-	reply, a, err := f.change(ctx, name, r.Origin, func(a *machine.App, c machine.Caller) error {
+	r.Origin.Note = new([]byte) // the run's number, which a retry may no longer find in the record
+	reply, _, err := f.change(ctx, name, r.Origin, func(a *machine.App, c machine.Caller) error {
 		if err := a.CheckChangeable(name); err != nil {
 			return err
 		}
-		return a.StartRun(r.Body, cache.observe(name, a.Select, nil, f.catalog.latestRestore(), c.Now), c)
+		err := a.StartRun(r.Body, cache.observe(name, a.Select, nil, f.catalog.latestRestore(), c.Now), c)
+		*r.Origin.Note = []byte(strconv.Itoa(a.LastRun))
+		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return wire.AppRunChanged{App: name, Run: a.LastRun, Changed: reply.Changed}, nil
+	number, err := strconv.Atoi(string(*r.Origin.Note))
+	return wire.AppRunChanged{App: name, Run: number, Changed: reply.Changed}, err
 }
 
 func (f *function) cancelRun(ctx context.Context, r *runtime.Request[wire.AppRunCancel]) (any, error) {

@@ -18,6 +18,8 @@ type Stamp struct {
 	Restore string `json:"restore,omitzero"`
 	// Stopped means that the app, and not an operator, has set the agent offline.
 	Stopped bool `json:"stopped,omitzero"`
+	// Unselected means that the app's first rollout must not start the stopped agent.
+	Unselected bool `json:"unselected,omitzero"`
 }
 
 // StampOf returns the stamp of a config, and whether it has one.
@@ -42,5 +44,5 @@ func AppMustSkip(agent, change wire.Agent) bool {
 	if change.State == "" {
 		return stamp.Stopped
 	}
-	return agent.State != change.State && !stamp.Stopped
+	return agent.State != change.State && (!stamp.Stopped || stamp.Unselected)
 }

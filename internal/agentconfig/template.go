@@ -43,7 +43,7 @@ func Render(template string, variable func(name string) (value string, ok bool))
 		case !ok:
 			return "", fmt.Errorf("names %s in its line %d, but env has no such variable", m[1], line)
 		case m[2] == "url":
-			value = strings.ReplaceAll(url.QueryEscape(value), "+", "%20")
+			value = escapeURL(value)
 		case m[2] == "json":
 			quoted, err := jsontext.AppendQuote(nil, value)
 			if err != nil {
@@ -54,6 +54,14 @@ func Render(template string, variable func(name string) (value string, ok bool))
 		out.WriteString(rest[:at] + value)
 		rest = rest[at+len(m[0]):]
 	}
+}
+
+func escapeURL(value string) string { return strings.ReplaceAll(url.QueryEscape(value), "+", "%20") }
+
+// Encodings returns the other forms in which a template can contain a value.
+func Encodings(value string) []string {
+	quoted, _ := jsontext.AppendQuote(nil, value) // it replaces invalid UTF-8
+	return slices.DeleteFunc([]string{escapeURL(value), string(quoted[1 : len(quoted)-1])}, func(s string) bool { return s == value })
 }
 
 // checkTemplate needs the parsed "env".

@@ -99,8 +99,8 @@ func (r *Runner) PrepareRelease(ctx context.Context, name string, spec agentconf
 }
 
 // PrepareRun returns an agent's config, working directory and environment, for a command that runs beside
-// it. It copies the agent's secrets to secrets. If the agent has no process and isInUse is false, it first
-// installs the agent's files.
+// it. It copies the agent's secrets to secrets. If the agent has no process, it first installs the
+// agent's files, unless another command is using the same version of them, as isInUse says.
 func (r *Runner) PrepareRun(ctx context.Context, name string, isInUse bool, secrets assets.Cache, source *assets.Source) (spec agentconfig.Spec, dir string, env []string, err error) {
 	a, cache := r.find(name), r.Assets(name)
 	if !a.opMu.TryLock() {
@@ -114,11 +114,13 @@ func (r *Runner) PrepareRun(ctx context.Context, name string, isInUse bool, secr
 		return spec, "", nil, err
 	}
 	r.secretsMu.RLock()
-	defer r.secretsMu.RUnlock()
-	if err := cache.CopySecrets(secrets); err != nil {
+	err = cache.CopySecrets(secrets)
+	if r.secretsMu.RUnlock(); err != nil {
 		return spec, "", nil, err
-	} else if !isInUse && a.current.Load() == nil {
-		dir, env, err = r.install(name, p.Spec, cache, cache.LatestEnv)
+	} else if a.current.Load() == nil && (!isInUse || a.installedForRuns != p.hash) {
+		if dir, env, err = r.install(name, p.Spec, cache, cache.LatestEnv); err == nil {
+			a.installedForRuns = p.hash
+		}
 		return p.Spec, dir, env, err
 	}
 	dir, variables, err := r.variables(name, p.Spec, r.workDir(name), cache.LatestEnv)

@@ -92,9 +92,10 @@ type agent struct {
 	hash      atomic.Pointer[string]
 	forgotten atomic.Bool // remove the agent from Runner.agents once it has no processes
 
-	opMu  sync.Mutex // held while starting or stopping the agent; guards the following
-	isUp  bool       // the most recent call of Apply was for the state up
-	saved savedState // the contents of the agent's state file
+	opMu             sync.Mutex // held while starting or stopping the agent; guards the following
+	isUp             bool       // the most recent call of Apply was for the state up
+	installedForRuns string     // the hash of the program whose files PrepareRun has last installed
+	saved            savedState // the contents of the agent's state file
 }
 
 // run is one execution of an agent, from its start until all of its processes have exited.

@@ -154,7 +154,7 @@ func (h *Hive) healthyWithChange() bool {
 }
 
 // The hives of a rollout are stored in blocks of BlockSize, one key each. The limits keep a block
-// under 128 KiB even with the longest names, and let all blocks fit into one atomic batch write.
+// under 144 KiB even with the longest names, and let all blocks fit into one atomic batch write.
 const (
 	BlockSize = 250
 	MaxHives  = 800 * BlockSize

@@ -88,7 +88,7 @@ func TestRecord_IsSmallHoweverManyHivesThereAre(t *testing.T) {
 		long, math.MaxUint32, SelectedForRollback, math.MaxUint32, Unreadable, true, true, true, true, true, true, 60 * year, year / 365, year / 365,
 		true, true, math.MaxUint64, strings.Join(agentconfig.Features(), ","), agentSet{math.MaxUint64, math.MaxUint64}, true,
 	}
-	if record, block := len(Encode(r)), len(Encode(Block{Hives: slices.Repeat([]Hive{h}, BlockSize)})); record > limit || block > 2*limit {
+	if record, block := len(Encode(r)), len(Encode(Block{Hives: slices.Repeat([]Hive{h}, BlockSize)})); record > limit || block > 144<<10 {
 		t.Errorf("the record has %d bytes, a block %d", record, block)
 	}
 }

@@ -79,7 +79,7 @@ func (a app) follow(ctx context.Context, number int, out *stream) (wire.AppRun, 
 		} else if err != nil {
 			note = ship.Plain(err).Error() + "; retrying"
 		}
-		isOver := !r.Ended.IsZero() || r.State == wire.RunUnknown && out != nil
+		isOver := !r.Ended.IsZero() || r.State == wire.RunUnknown
 		if out != nil && (r.State == wire.RunRunning && r.Detail == "" || r.ExitCode != nil || r.State == wire.RunUnknown && !r.Ended.IsZero()) {
 			out.hive, out.query.Run = r.Hive, r.ID
 			if err := a.printRest(ctx, out); err != nil && isOver && ctx.Err() == nil {
@@ -165,7 +165,7 @@ type Cancel struct {
 
 // Help returns the long description for `muster app cancel --help`.
 func (Cancel) Help() string {
-	return `The run's processes get the app's stop signal, and SIGKILL after its stop timeout. If the hive does not reply, Muster gives the run up, although it may still be running. For example:
+	return `The run's processes get the app's stop signal, and SIGKILL after its stop timeout. If the hive does not reply, nothing waits for the run any longer, and the hive stops it when it returns. For example:
 
     muster app cancel backup 12`
 }

@@ -106,6 +106,11 @@ func TestTemplate_IsRenderedAtEachStartAndPrunedWithItsSecret(t *testing.T) {
 		f.install(spec, "")
 		f.expectFiles("c 400 p=" + value)
 	}
+	f.stored["db"] = []byte(`a+b/"c"=`)
+	f.must(f.stage(f.spec(`"env":{"P":{"secret":"db","version":"y"}}`)))
+	if got := string(f.Redact([]byte(`url a%2Bb%2F%22c%22%3D, json "a+b/\"c\"="`))); got != `url [secret], json "[secret]"` {
+		t.Errorf("a template's encodings are redacted as %s", got)
+	}
 	f.must(f.PruneSecrets(false, nil, func() error { return nil }))
 	f.expectFiles()
 }

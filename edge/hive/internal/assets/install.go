@@ -54,6 +54,7 @@ type installation struct {
 	root    *os.Root // the agent's directory; it does not follow symbolic links that lead out of it
 	relock  []func() // undoes unlock
 	notices []string
+	numbers map[string]int // the highest number that moveAside has tried, by name
 }
 
 // Install gives each file of spec, which must have been staged, its stored contents in the agent's
@@ -92,7 +93,7 @@ func (c Cache) uninstall(keys []string) error {
 
 // edit opens the agent's directory for change, and saves the manifest afterwards.
 func (c Cache) edit(change func(*installation) error) (notice string, err error) {
-	in := installation{Cache: c, manifest: c.readManifest()}
+	in := installation{Cache: c, manifest: c.readManifest(), numbers: map[string]int{}}
 	if info, err := os.Stat(c.workDir); err == nil {
 		in.unlock(".", info)
 	}
@@ -151,11 +152,13 @@ func (in *installation) install(spec agentconfig.Spec, trees []tree) error {
 	return nil
 }
 
-// neededPaths returns each path that spec installs, and whether it is a directory.
+// neededPaths returns each path that spec needs, and whether it is a directory.
 func neededPaths(spec agentconfig.Spec, trees []tree) map[string]bool {
 	needed := map[string]bool{}
 	for _, f := range spec.Files {
-		needed[f.Path] = f.Directory
+		for name, isDir := f.Path, f.Directory; name != "."; name, isDir = path.Dir(name), true {
+			needed[name] = isDir
+		}
 	}
 	for _, t := range trees {
 		for _, e := range t.entries {

@@ -56,8 +56,9 @@ func (in *installation) unlock(name string, info fs.FileInfo) {
 // directory, where no pattern such as conf.d/* finds it, and no config can place a file. A rename needs
 // no space, so this works on a full disk.
 func (in *installation) moveAside(name, file string) error {
-	for n := 1; ; n++ {
-		to := fmt.Sprintf("%smoved-%d-%.50s", agentconfig.ReservedPrefix, n, path.Base(name))
+	for base := fmt.Sprintf("%.50s", path.Base(name)); ; {
+		in.numbers[base]++
+		to := fmt.Sprintf("%smoved-%d-%s", agentconfig.ReservedPrefix, in.numbers[base], base)
 		if _, err := in.root.Lstat(to); err == nil {
 			continue
 		}
@@ -90,8 +91,8 @@ func (in *installation) moveBack(needed map[string]bool) {
 
 // wouldBlock reports whether a file or directory at name would be in the way of one of [neededPaths].
 func wouldBlock(name string, isDir bool, needed map[string]bool) bool {
-	for path, needsDir := range needed {
-		if path == name && !(needsDir && isDir) || isBelow(name, path) && !needsDir || isBelow(path, name) && !isDir {
+	for ; name != "."; name, isDir = path.Dir(name), true {
+		if needsDir, isNeeded := needed[name]; isNeeded && (!needsDir || !isDir) {
 			return true
 		}
 	}

@@ -19,7 +19,7 @@ import (
 const minRedacted = 6
 
 // Redact replaces each line of the agent's secrets in text. This catches a program that prints its
-// settings by accident, but not one that encodes them.
+// settings by accident, also from a template, but not one that encodes them itself.
 func (c Cache) Redact(text []byte) []byte {
 	return c.replaceSecrets(text, func(int) []byte { return []byte("[secret]") })
 }
@@ -38,6 +38,9 @@ func (c Cache) replaceSecrets(text []byte, substitute func(n int) []byte) []byte
 			value, _ := os.ReadFile(c.path(e.Name())) // it may just have been pruned
 			for line := range bytes.Lines(value) {
 				lines = append(lines, bytes.TrimSpace(line))
+				for _, encoded := range agentconfig.Encodings(string(bytes.TrimSpace(line))) {
+					lines = append(lines, []byte(encoded))
+				}
 			}
 		}
 	}

@@ -3,6 +3,7 @@ package runs
 import (
 	"cmp"
 	"context"
+	"encoding/gob"
 	"errors"
 	"fmt"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/edge/hive/internal/assets"
+	"muster/edge/hive/internal/lines"
 	"muster/edge/internal/process"
 	"muster/internal/agentconfig"
 	"muster/internal/ctxtime"
@@ -27,32 +29,36 @@ const (
 	// idleLimit is how long a run that has not started keeps its files and secrets without being asked for.
 	idleLimit  = 20 * time.Second
 	retryPause = time.Second
-
-	// waiter starts its arguments once it has read a line, and writes their exit code to descriptor 3. It
-	// outlasts the stop signal, which all processes of the run get.
-	waiter = `read -r _ || exit; trap : TERM INT QUIT HUP USR1 USR2; (exec "$@" </dev/null 3>&-); echo $? >&3`
 )
 
-var errCancelled = errors.New("the run was cancelled")
+var (
+	errCancelled = errors.New("the run was cancelled")
+	errTooLate   = errors.New("it did not start in time")
+)
 
 // worker is the goroutine of a run.
 type worker struct {
-	ctx     context.Context //nolint:containedctx // requests cancel it
-	cancel  context.CancelCauseFunc
-	idle    *time.Timer
-	start   func() // closes started
-	started chan struct{}
-	done    chan struct{}
+	ctx       context.Context //nolint:containedctx // requests cancel it
+	cancel    context.CancelCauseFunc
+	preparing context.Context //nolint:containedctx // ends with ctx, or when the command must no longer start
+	abandon   context.CancelCauseFunc
+	idle      *time.Timer
+	start     func() // closes started
+	started   chan struct{}
+	done      chan struct{}
 }
 
 // work runs task as the worker of r. It needs rs.mu.
 func (rs *Runs) work(r *run, task func(*worker)) {
-	w := &worker{idle: time.NewTimer(idleLimit), started: make(chan struct{}), done: make(chan struct{})}
+	w := &worker{started: make(chan struct{}), done: make(chan struct{})}
 	w.ctx, w.cancel = context.WithCancelCause(rs.ctx)
+	w.preparing, w.abandon = context.WithCancelCause(w.ctx)
+	w.idle = time.AfterFunc(idleLimit, func() { w.abandon(nil) })
 	r.worker, w.start = w, sync.OnceFunc(func() { close(w.started) })
 	rs.tasks.Go(func() {
 		task(w)
 		w.cancel(nil)
+		w.idle.Stop()
 		rs.update(func() { r.worker = nil })
 		close(w.done)
 		rs.Ended(r.app)
@@ -67,16 +73,8 @@ func (rs *Runs) update(change func()) {
 
 // execute prepares a run, and starts it when it is asked to.
 func (rs *Runs) execute(r *run, w *worker, q wire.RunRequest) {
-	ctx, giveUp := context.WithCancel(w.ctx)
-	defer giveUp()
-	go func() {
-		select {
-		case <-w.idle.C:
-			giveUp()
-		case <-ctx.Done():
-		}
-	}()
-	for {
+	ctx, obstacle := w.preparing, r.Reply.Detail
+	for ctx.Err() == nil {
 		launch, err := rs.prepare(ctx, r, q)
 		if err == nil {
 			rs.update(func() { r.Reply = wire.RunReply{State: wire.RunPending, Prepared: true} })
@@ -89,22 +87,22 @@ func (rs *Runs) execute(r *run, w *worker, q wire.RunRequest) {
 			if err = rs.spawn(r, launch); err == nil {
 				rs.supervise(r, w, true)
 			} else {
-				rs.end(r, wire.RunReply{State: wire.RunFailed, Detail: "cannot start: " + err.Error()})
+				rs.end(r, wire.RunReply{State: wire.RunFailed, Detail: cannotStart + err.Error()})
 			}
 			return
 		}
-		rs.update(func() {
-			if r.Reply = (wire.RunReply{State: wire.RunPending}); ctx.Err() == nil {
-				r.Reply.Detail = strings.ToValidUTF8(err.Error(), "")
-			}
-		})
-		if !ctxtime.Sleep(ctx, retryPause) {
-			break
+		if ctx.Err() == nil {
+			obstacle = strings.ToValidUTF8(err.Error(), "")
 		}
+		rs.update(func() { r.Reply = wire.RunReply{State: wire.RunPending, Detail: obstacle} })
+		ctxtime.Sleep(ctx, retryPause)
 	}
-	if errors.Is(context.Cause(w.ctx), errCancelled) {
+	switch cause := context.Cause(ctx); {
+	case errors.Is(cause, errCancelled):
 		rs.end(r, wire.RunReply{State: wire.RunFailed, Cancelled: true})
-	} else {
+	case errors.Is(cause, errTooLate):
+		rs.end(r, wire.RunReply{State: wire.RunFailed, Detail: strings.TrimSuffix(cause.Error()+": "+obstacle, ": ")})
+	default:
 		rs.cleanUp(r)
 	}
 }
@@ -126,14 +124,16 @@ func (rs *Runs) prepare(ctx context.Context, r *run, q wire.RunRequest) (Launch,
 func (rs *Runs) spawn(r *run, l Launch) error {
 	out, err1 := os.OpenFile(r.path(outputFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	exit, err2 := os.OpenFile(r.path(exitFile), os.O_CREATE|os.O_WRONLY, 0o600)
-	defer out.Close()                          //nolint:errcheck // the command has its own copy
+	defer out.Close()                          //nolint:errcheck // the waiter has its own copy
 	defer exit.Close()                         //nolint:errcheck // likewise
 	_, err3 := exit.WriteAt([]byte("    "), 0) // the exit code then needs no space on a full disk
 	if err := cmp.Or(err1, err2, err3); err != nil {
 		return err
 	}
-	cmd := exec.Command("/bin/sh", append([]string{"-c", waiter, "muster"}, l.Command...)...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles, cmd.SysProcAttr = l.Dir, l.Env, out, out, []*os.File{exit}, process.NewSession(false)
+	cmd := &exec.Cmd{
+		Path: "/proc/self/exe", Args: []string{waiterName}, Env: []string{"GOMAXPROCS=1"}, Stdout: out, Stderr: out,
+		ExtraFiles: []*os.File{exit}, SysProcAttr: process.NewSession(false),
+	}
 	gate, err := cmd.StdinPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -142,16 +142,16 @@ func (rs *Runs) spawn(r *run, l Launch) error {
 		return err
 	}
 	s := r.state
-	shell, err := process.ReadStat(cmd.Process.Pid)
+	waiter, err := process.ReadStat(cmd.Process.Pid)
 	if err == nil {
-		shell.SetTag()
-		s.Reply, s.BootID, s.Leader, s.StopSignal, s.StopTimeoutMS = wire.RunReply{State: wire.RunRunning}, rs.bootID, shell.ID, l.Stop.Signal, l.Stop.Timeout.Milliseconds()
+		waiter.SetTag()
+		s.Reply, s.BootID, s.Leader, s.StopSignal, s.StopTimeoutMS = wire.RunReply{State: wire.RunRunning}, rs.bootID, waiter.ID, l.Stop.Signal, l.Stop.Timeout.Milliseconds()
 		err = r.save(s)
 	}
 	if err == nil {
-		_, err = fmt.Fprintln(gate)
+		err = gob.NewEncoder(gate).Encode(l)
 	}
-	if _ = gate.Close(); err != nil { // without a line, the shell exits
+	if _ = gate.Close(); err != nil { // the waiter then exits
 		_ = cmd.Wait()
 		return err
 	}
@@ -184,9 +184,11 @@ func (rs *Runs) supervise(r *run, w *worker, isChild bool) {
 			rs.Log.Warn("cannot stop the run's remaining processes", "app", r.app, "run", r.ID, "cause", err)
 		}
 	}
-	text, _ := os.ReadFile(r.path(exitFile)) // no code is no code
+	text, _ := os.ReadFile(r.path(exitFile)) // the outcome is then unknown
 	code, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	switch {
+	case strings.HasPrefix(string(text), cannotStart):
+		rs.end(r, wire.RunReply{State: wire.RunFailed, Detail: lines.One(r.cache.Redact(text))})
 	case cancelled && err != nil:
 		rs.end(r, wire.RunReply{State: wire.RunFailed, ExitCode: new(128 + int(unix.SIGKILL)), Cancelled: true})
 	case cancelled: // a command that exits with 0 on a signal has not done its work

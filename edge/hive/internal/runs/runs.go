@@ -3,7 +3,7 @@
 //
 // The command of an ID starts at most once: it is let go only after its process is recorded on disk, and
 // a request to start an ID that the disk lacks is answered as unknown. Like an agent, a run survives the
-// hive's process. A shell waits for the command and writes its exit code to a file.
+// hive's process. See waiter.go.
 package runs
 
 import (
@@ -76,7 +76,7 @@ type state struct {
 	Reply   wire.RunReply `json:"reply"`
 
 	BootID        string     `json:"boot,omitzero"`
-	Leader        process.ID `json:"leader,omitzero"` // the shell
+	Leader        process.ID `json:"leader,omitzero"` // the waiter
 	StopSignal    string     `json:"stop_signal,omitzero"`
 	StopTimeoutMS int64      `json:"stop_timeout_ms,omitzero"`
 }
@@ -175,9 +175,12 @@ func (rs *Runs) Handle(app string, q wire.RunRequest) (wire.RunReply, error) {
 	}
 	if w := r.worker; w != nil {
 		w.idle.Reset(idleLimit)
-		if q.Step == wire.RunStepStart {
+		switch q.Step {
+		case wire.RunStepStart:
 			w.start()
-		} else if q.Step == wire.RunStepCancel {
+		case wire.RunStepWatch:
+			w.abandon(errTooLate)
+		case wire.RunStepCancel:
 			w.cancel(errCancelled)
 		}
 	}

@@ -34,7 +34,7 @@ func newFixture(t *testing.T) *fixture {
 	}
 	f.Runs = Open(Options{Dir: store + "/runs", Log: slog.New(slog.DiscardHandler), Ended: func(string) {},
 		Prepare: func(_ context.Context, _ string, q wire.RunRequest, cache assets.Cache, _ bool) (Launch, error) {
-			return Launch{Command: q.Command, Dir: f.work, Stop: agentconfig.Stop{Timeout: 200 * time.Millisecond}}, assets.CacheOf(store, "web", "", nil).CopySecrets(cache)
+			return Launch{Command: q.Command, Env: []string{"a.b=c"}, Dir: f.work, Stop: agentconfig.Stop{Timeout: 200 * time.Millisecond}}, assets.CacheOf(store, "web", "", nil).CopySecrets(cache)
 		}})
 	t.Cleanup(func() { f.Close(true) })
 	return f
@@ -108,6 +108,24 @@ func TestRunStartsOnceAndSurvivesTheHive(t *testing.T) {
 	if text, _ := f.output("1"); f.read("starts") != "x" || text != "using ********\nno table\n" || f.find("web", "1").cache.Exists() {
 		t.Errorf("it started %q and printed %q, or its secret is left", f.read("starts"), text)
 	}
+}
+
+func TestCommandIsStartedAsGiven(t *testing.T) {
+	f := newFixture(t)
+	for id, command := range map[string]string{"1": "env", "2": "nosuch"} {
+		natstest.Eventually(t, time.Minute, "the run ends", func() bool {
+			q := wire.RunRequest{ID: id, Kind: wire.RunCommand, Step: wire.RunStepPrepare, Command: []string{command}}
+			_, _ = f.Handle("web", q) // the name and id are valid
+			q.Step = wire.RunStepStart
+			reply, _ := f.Handle("web", q)
+			return reply.State == wire.RunSucceeded || reply.ExitCode == nil && strings.HasPrefix(reply.Detail, `cannot start: exec: "nosuch"`)
+		})
+	}
+	if text, _ := f.output("1"); text != "a.b=c\n" {
+		t.Errorf("the environment is %q", text)
+	}
+	f.until("late", wire.RunStepPrepare, "true", wire.RunPending)
+	f.until("late", wire.RunStepWatch, "true", wire.RunFailed)
 }
 
 func TestKilledRunIsUnknownAndNotRepeated(t *testing.T) {

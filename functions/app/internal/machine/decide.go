@@ -111,7 +111,7 @@ func Decide(a *App, o Observation) Decision {
 	}
 	waiting, poll := p.writeHives(), p.pollRuns()
 	switch d := &p.decision; {
-	case p.Removed && len(d.Writes) == 0 && poll == 0 && len(p.Retired) == 0 && p.isSettled(o.Now) && !slices.ContainsFunc(p.Hives, func(h Hive) bool { return p.blocksRemoval(&h) }):
+	case p.Removed && len(d.Writes)+len(d.Runs) == 0 && !slices.ContainsFunc(p.Runs, Run.blocks) && len(p.Retired) == 0 && p.isSettled(o.Now) && !slices.ContainsFunc(p.Hives, func(h Hive) bool { return p.blocksRemoval(&h) }):
 		return Decision{Delete: true}
 	case len(d.Writes)+len(d.Rollouts) > 0 || p.Rollout != nil && (p.Rollout.CatchUp || p.Candidate.Failure == "" || p.Candidate.RollBack):
 		d.Recheck = recheckSoon
@@ -221,8 +221,10 @@ func (p *pass) mustStop(h *Hive) bool {
 
 // Patches of an agent's stamp.
 const (
-	markStopped  wire.Config = `{"` + agentconfig.AppField + `":{"stopped":true}}`
-	clearStopped wire.Config = `{"` + agentconfig.AppField + `":{"stopped":null}}`
+	markStopped     wire.Config = `{"` + agentconfig.AppField + `":{"stopped":true}}`
+	clearStopped    wire.Config = `{"` + agentconfig.AppField + `":{"stopped":null,"unselected":null}}`
+	markUnselected  wire.Config = `{"` + agentconfig.AppField + `":{"unselected":true}}`
+	clearUnselected wire.Config = `{"` + agentconfig.AppField + `":{"unselected":null}}`
 )
 
 // adopted is the config of version 0. The runner rejects it, because it has no command, and so keeps
@@ -238,6 +240,8 @@ func (p *pass) writeHives() (waiting bool) {
 	for i := range p.Hives {
 		if h := &p.Hives[i]; p.mustStop(h) {
 			write(h, wire.Agent{State: wire.Offline, Patch: markStopped})
+		} else if p.Good == nil && p.Rollout != nil && h.Stopped && h.State == wire.Offline && !h.Unselected && !p.isSelected(h) {
+			write(h, wire.Agent{Patch: markUnselected}) // or the first rollout would start it
 		}
 	}
 	var good wire.Config
@@ -254,9 +258,11 @@ func (p *pass) writeHives() (waiting bool) {
 			// A rollout changes only declared agents, and its rollback reverts them to this entry.
 			if h.isOpen() && h.State == "" && p.Candidate.isLive() && (p.Rollout == nil || !p.Rollout.Started) {
 				write(h, wire.Agent{State: wire.Offline, Config: markStopped})
+			} else if h.isOpen() && h.Unselected {
+				write(h, wire.Agent{Patch: clearUnselected})
 			}
 		case !h.needsJoin() && !behind:
-		case p.good.missing(h) != nil:
+		case p.good.missing(h) != nil, p.good.schedule != "" && !h.HasReport: // an older hive would keep the command running
 			waiting = true
 		case behind:
 			write(h, wire.Agent{Config: good})

@@ -66,6 +66,7 @@ type Hive struct {
 	Error     string        // reported for the agent or the hive
 	HasReport bool
 	WasActive bool // the latest report, however old, shows that the agent may have a process
+	Follows   bool // that report is for the current declaration
 	Features  []string
 	// ReportUnreadable means that what the hive runs is unknown. Sync is then [fleet.Silent].
 	ReportUnreadable bool

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"slices"
 
 	"muster/wire"
 )
@@ -40,28 +41,39 @@ func (p *pass) release() {
 		c.NeedsRelease = false
 		p.record(p.Now, "", "release command of version %d succeeded", c.Number)
 	case r.State == wire.RunFailed, r.State == wire.RunUnknown:
-		p.fail(wire.RolloutStatus{Message: "its release command failed"})
-		c.RollBack = p.Policy.OnFailure == wire.OnFailureRollback
+		p.failRelease()
 	}
 }
 
-// startRelease waits for an earlier release, unless its outcome is unknown. The user has then asked for this one.
+// failRelease changes no hive. A rollback only lets catch-ups go on, so there is none if it would also revert
+// the hives of a superseded version, whose release has succeeded.
+func (p *pass) failRelease() {
+	p.fail(wire.RolloutStatus{Message: "its release command did not succeed"})
+	p.Candidate.RollBack = p.Policy.OnFailure == wire.OnFailureRollback && !slices.ContainsFunc(p.Hives, func(h Hive) bool { return h.runs() && h.Version > p.Good.number() })
+}
+
+// runningRelease returns a release that is known to be under way, or nil.
+func (a *App) runningRelease() *Run {
+	return a.latestRun(func(r Run) bool { return r.Kind == wire.RunRelease && r.isActive() && r.State != wire.RunUnknown })
+}
+
+// startRelease waits for an earlier release. If the outcome of that is unknown, it goes on only for a
+// version that was applied in that knowledge.
 func (p *pass) startRelease() {
-	earlier := p.activeRun(wire.RunRelease)
-	h, _ := p.chooseHive(wire.RunRelease, "")
-	if h == nil || earlier != nil && earlier.State != wire.RunUnknown {
-		return
-	} else if earlier != nil {
-		earlier.Ended = p.Now.UTC()
+	c := p.Candidate
+	if r := p.latestRun(func(r Run) bool { return r.Kind == wire.RunRelease && r.State == wire.RunUnknown }); r != nil && r.UnknownAt.After(c.Created) {
+		c.ReleaseRun = r.Run
+		p.failRelease()
+	} else if h, _ := p.chooseHive(wire.RunRelease, ""); h != nil && p.runningRelease() == nil {
+		p.addRun(wire.AppRun{Kind: wire.RunRelease, Version: c.Number, Hive: h.Name, Command: p.Release, By: c.By}, p.Now)
+		c.ReleaseRun = p.LastRun
 	}
-	p.addRun(wire.AppRun{Kind: wire.RunRelease, Version: p.Candidate.Number, Hive: h.Name, Command: p.Release, By: p.Candidate.By}, p.Now)
-	p.Candidate.ReleaseRun = p.LastRun
 }
 
 // describeRelease returns the state of an app whose candidate waits for its release.
 func (p *pass) describeRelease() (state, message string) {
 	waits := fmt.Sprintf("version %d waits for its release command", p.Candidate.Number)
-	if r := p.activeRun(wire.RunRelease); r != nil && (p.awaits(r) || r.State != wire.RunUnknown) {
+	if r := p.runningRelease(); r != nil {
 		return wire.AppUpdating, waits + ": " + r.describe()
 	} else if h, why := p.chooseHive(wire.RunRelease, ""); h == nil && p.Candidate.ReleaseRun == 0 && p.Now.Sub(p.Candidate.Created) >= declareWait {
 		return wire.AppWaiting, waits + ", but " + why

@@ -163,6 +163,9 @@ func (a *App) Current() wire.Config {
 // Restart creates a version that restarts every agent. repinned is [App.Current] with the newest
 // versions of its secrets.
 func (a *App) Restart(repinned wire.Config, c Caller) error {
+	if v := a.Candidate; a.Good == nil && !v.isLive() && v.NeedsRelease {
+		return wire.Errorf(wire.AppState, "the app has no version to restart, because its release command has not succeeded; see muster app status, and apply again")
+	}
 	a.resume(c)
 	mark := strconv.Quote(fmt.Sprintf("%s v%d", c.Now.UTC().Format(time.RFC3339), a.Versions+1))
 	return a.addVersion(agentconfig.WithField(repinned, agentconfig.RestartField, []byte(mark)), c, "created as a restart")

@@ -64,7 +64,7 @@ func (p *pass) beginRollout() {
 // awaitsEntries reports whether the candidate's rollout should wait for hives to get the agent's entry.
 func (p *pass) awaitsEntries() bool {
 	return p.Now.Sub(p.ChangedAt) < declareWait && slices.ContainsFunc(p.selected, func(h *Hive) bool {
-		return h.mustAdopt() || p.Good == nil && h.isOpen() && h.State == ""
+		return h.mustAdopt() || p.Good == nil && h.isOpen() && (h.State == "" || h.Unselected)
 	})
 }
 

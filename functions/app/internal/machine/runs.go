@@ -18,9 +18,13 @@ import (
 // Run is the stored state of a run.
 type Run struct {
 	wire.AppRun
-	Allowed      bool      `json:"allowed,omitzero"`        // the hive may have been asked to start it
-	Cancel       string    `json:"cancel,omitzero"`         // why it must be stopped
-	NoReplySince time.Time `json:"no_reply_since,omitzero"` // of the first of the latest requests without a reply
+	Allowed   bool      `json:"allowed,omitzero"`    // the hive may have been asked to start it
+	Cancel    string    `json:"cancel,omitzero"`     // why it must be stopped
+	GivenUp   bool      `json:"given_up,omitzero"`   // a user has cancelled it, so nothing waits for it while it is unknown
+	UnknownAt time.Time `json:"unknown_at,omitzero"` // when its outcome became unknown
+	// The times of the first, and of a recent one, of the latest requests without a reply.
+	NoReplySince time.Time `json:"no_reply_since,omitzero"`
+	NoReplyAt    time.Time `json:"no_reply_at,omitzero"`
 }
 
 // RunRequest is a request to a hive. Its outcome goes to [App.ObserveRun].
@@ -38,6 +42,10 @@ const (
 
 func (r Run) isActive() bool { return r.Ended.IsZero() }
 
+// blocks reports whether other work must wait for the run. One that was given up stays active, so that its
+// hive stops it if it returns.
+func (r Run) blocks() bool { return r.isActive() && (!r.GivenUp || r.State != wire.RunUnknown) }
+
 // run returns the run with this number, or nil.
 func (a *App) run(number int) *Run {
 	return a.latestRun(func(r Run) bool { return r.Run == number })
@@ -50,9 +58,9 @@ func (a *App) latestRun(matches func(Run) bool) *Run {
 	return nil
 }
 
-// activeRun returns the run of a kind that has not ended, or nil.
-func (a *App) activeRun(kind string) *Run {
-	return a.latestRun(func(r Run) bool { return r.Kind == kind && r.isActive() })
+// blockingRun returns the latest run of a kind that blocks, or nil.
+func (a *App) blockingRun(kind string) *Run {
+	return a.latestRun(func(r Run) bool { return r.Kind == kind && r.blocks() })
 }
 
 // addRun numbers a run and stores it. The ID includes the time, because a restore makes numbers repeat.
@@ -88,7 +96,7 @@ func (a *App) StartRun(request wire.AppRunStart, o Observation, c Caller) error 
 	} else if err := checkCommand("command", request.Command); err != nil {
 		return err
 	}
-	active := slices.DeleteFunc(slices.Clone(a.Runs), func(r Run) bool { return r.Kind != run.Kind || !r.isActive() })
+	active := slices.DeleteFunc(slices.Clone(a.Runs), func(r Run) bool { return r.Kind != run.Kind || !r.blocks() })
 	switch {
 	case a.Paused:
 		return wire.Errorf(wire.AppState, "app %s was restored from a backup; first apply its newest files, or run muster app resume %[1]s", o.Name)
@@ -112,7 +120,7 @@ func (a *App) CancelRun(number int, c Caller) error {
 	if r == nil {
 		return wire.Invalid("run", "the app keeps no run %d; muster app status lists its runs", number)
 	} else if r.isActive() {
-		r.Cancel = cmp.Or(r.Cancel, strings.TrimSuffix("it was cancelled by "+c.By, " by "))
+		r.GivenUp, r.Cancel = true, cmp.Or(r.Cancel, strings.TrimSuffix("it was cancelled by "+c.By, " by "))
 	}
 	return nil
 }
@@ -165,28 +173,32 @@ func (p *pass) followRuns() {
 			continue
 		}
 		h := p.hive(r.Hive)
-		isLost := h == nil || !r.NoReplySince.IsZero() && p.Now.Sub(r.NoReplySince) >= wire.ReportStale
 		switch {
 		case r.Cancel != "":
 		case p.Removed:
 			r.Cancel = "the app was removed"
+		case h == nil:
+			r.Cancel = "its hive was removed"
 		case r.Kind == wire.RunRelease && !r.Allowed && !p.awaits(r):
 			r.Cancel = "its version was superseded or withdrawn"
-		case r.Kind != wire.RunRelease && h != nil && h.isOpen() && h.State != wire.Up:
+		case r.Kind != wire.RunRelease && h.isOpen() && h.State != wire.Up:
 			r.Cancel = "its agent was set " + string(cmp.Or(h.State, wire.Offline))
-		case r.State == wire.RunPending && (isLost && !r.Allowed || p.Now.Sub(r.Created) >= p.pace.Deadline && !isLost):
+		case !r.Allowed && p.isLate(r):
 			r.Cancel = strings.TrimSuffix("it did not start in time: "+r.Detail, ": ")
 		}
-		switch {
-		case r.Cancel != "" && !r.Allowed:
+		if r.Cancel != "" && !r.Allowed {
 			r.State, r.Cancelled, r.Detail, r.Ended = wire.RunFailed, true, r.Cancel, p.Now.UTC()
-		case isLost:
-			r.State, r.Detail = wire.RunUnknown, "its hive has not replied since "+cmp.Or(r.NoReplySince, p.Now).UTC().Format(time.RFC3339)
-			if h == nil || r.Cancel != "" {
-				r.Ended = p.Now.UTC()
-			}
+		} else if h == nil {
+			r.setUnknown("its hive was removed", p.Now)
+			r.Ended = p.Now.UTC()
 		}
 	}
+}
+
+func (p *pass) isLate(r *Run) bool { return p.Now.Sub(r.Created) >= p.pace.Deadline }
+
+func (r *Run) setUnknown(why string, now time.Time) {
+	r.State, r.Detail, r.UnknownAt = wire.RunUnknown, why, cmp.Or(r.UnknownAt, now.UTC())
 }
 
 // pollRuns requests the next step of each active run, and returns when to do so again, or 0.
@@ -195,18 +207,21 @@ func (p *pass) pollRuns() (recheck time.Duration) {
 		r := &p.Runs[i]
 		if !r.isActive() {
 			continue
+		} else if r.State == wire.RunUnknown && p.hive(r.Hive).Sync == fleet.Silent { // a timeout would delay all apps
+			recheck = cmp.Or(recheck, recheckLater)
+			continue
 		}
-		if recheck = cmp.Or(recheck, recheckLater/2); p.Now.Sub(r.Created) < eagerPolling || r.Cancel != "" {
+		if recheck = min(cmp.Or(recheck, recheckLater), recheckLater/2); p.Now.Sub(r.Created) < eagerPolling || r.Cancel != "" {
 			recheck = recheckSoon
 		}
-		request := wire.RunRequest{ID: r.ID, Kind: r.Kind, Step: wire.RunStepPrepare, Command: r.Command}
+		request := wire.RunRequest{ID: r.ID, Kind: r.Kind, Step: wire.RunStepStart, Command: r.Command}
 		switch {
-		case r.State == wire.RunUnknown && p.hive(r.Hive).Sync == fleet.Silent: // a timeout would delay all apps
-			continue
 		case r.Cancel != "":
 			request.Step = wire.RunStepCancel
-		case r.Allowed:
-			request.Step = wire.RunStepStart
+		case !r.Allowed:
+			request.Step = wire.RunStepPrepare
+		case r.State != wire.RunPending || p.isLate(r): // a user may have repeated a run that was reported as unknown
+			request.Step = wire.RunStepWatch
 		}
 		if p.awaits(r) {
 			request.Config = p.Candidate.Config
@@ -220,24 +235,40 @@ func (p *pass) pollRuns() (recheck time.Duration) {
 func (a *App) ObserveRun(id string, reply wire.RunReply, problem string, now time.Time) {
 	r := a.latestRun(func(r Run) bool { return r.ID == id })
 	if problem != "" {
-		if r.NoReplySince = cmp.Or(r.NoReplySince, now.UTC()); r.State != wire.RunUnknown {
-			r.Detail = problem
-		}
+		r.observeNoReply(problem, now)
 		return
 	}
-	r.NoReplySince, r.State, r.Detail, r.ExitCode = time.Time{}, reply.State, reply.Detail, reply.ExitCode
+	r.NoReplySince, r.NoReplyAt, r.State, r.Detail, r.ExitCode = time.Time{}, time.Time{}, reply.State, reply.Detail, reply.ExitCode
 	switch reply.State {
 	case wire.RunPending:
 		r.Allowed = r.Allowed || reply.Prepared
 	case wire.RunRunning, wire.RunSucceeded, wire.RunFailed:
-		if r.Allowed = true; reply.State != wire.RunRunning {
+		if r.Allowed, r.UnknownAt = true, (time.Time{}); reply.State != wire.RunRunning {
 			r.Ended = now.UTC()
 		}
 		if r.Cancelled = reply.Cancelled; r.Cancelled {
 			r.Detail = cmp.Or(r.Cancel, "its hive has stopped it")
 		}
 	default:
-		r.State, r.Ended = wire.RunUnknown, now.UTC()
+		r.setUnknown(reply.Detail, now)
+		r.Ended = now.UTC()
+	}
+}
+
+// observeNoReply concludes that the hive is lost only from an unbroken series of requests. A gap in the
+// series was an outage of Muster's own, which says nothing about the hive.
+func (r *Run) observeNoReply(problem string, now time.Time) {
+	const saveEvery, gap = 3 * time.Second, 15 * time.Second
+	switch since := now.Sub(r.NoReplyAt); {
+	case r.State == wire.RunUnknown || since >= 0 && since < saveEvery:
+	case since.Abs() > gap:
+		r.NoReplySince, r.NoReplyAt, r.Detail = now.UTC(), now.UTC(), problem
+	case now.Sub(r.NoReplySince) < wire.ReportStale:
+		r.NoReplyAt = now.UTC()
+	case r.Allowed:
+		r.setUnknown("its hive has not replied since "+r.NoReplySince.Format(time.RFC3339), now)
+	default:
+		r.Cancel = cmp.Or(r.Cancel, "it did not start: "+problem)
 	}
 }
 

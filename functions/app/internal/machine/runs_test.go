@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/internal/agentconfig"
 	"muster/wire"
 )
 
@@ -35,6 +36,8 @@ func (w *world) answer(r RunRequest) (reply wire.RunReply, problem string) {
 	case run.reply.State != wire.RunPending && run.reply.State != wire.RunRunning:
 	case r.Step == wire.RunStepCancel:
 		run.reply = wire.RunReply{State: wire.RunFailed, Cancelled: true}
+	case r.Step == wire.RunStepWatch && run.reply.State == wire.RunPending:
+		run.reply = wire.RunReply{State: wire.RunFailed, Detail: "it did not start in time"}
 	case r.Step == wire.RunStepStart && run.reply.State == wire.RunPending:
 		run.reply, w.commands = wire.RunReply{State: wire.RunRunning}, append(w.commands, run)
 	case run.reply.State == wire.RunPending, w.hang:
@@ -46,10 +49,13 @@ func (w *world) answer(r RunRequest) (reply wire.RunReply, problem string) {
 	return run.reply, ""
 }
 
-// pass lets time pass in steps of a second.
+// pass lets time pass in steps of up to five seconds.
 func (s scene) pass(d time.Duration) {
-	for end := s.now.Add(d); s.now.Before(end); s.now = s.now.Add(time.Second) {
-		for i := 0; i < 20 && s.step(); i++ {
+	for end := s.now.Add(d); s.now.Before(end); s.now = s.now.Add(min(d, 5*time.Second)) {
+		for before := ""; before != fmt.Sprint(s.revision, s.lastRev, len(s.rollouts), s.app.Runs); {
+			before = fmt.Sprint(s.revision, s.lastRev, len(s.rollouts), s.app.Runs)
+			s.step()
+			s.step()
 		}
 	}
 }
@@ -104,9 +110,66 @@ func TestRelease_CannotBeSkippedByARestart(t *testing.T) {
 	s := scene{newWorld("web"), t}
 	s.must(s.apply(withRelease("fails")))
 	s.pass(time.Minute)
-	s.must(s.restart())
+	if s.restart() == nil {
+		t.Error("a restart could skip or repeat the release")
+	}
+	s.must(s.apply(withRelease("fails")))
+	s.must(s.restart()) // before the release has started
 	s.pass(time.Minute)
-	s.expectNow("offline", "failed: version 2 reached no hive", 2)
+	s.expectNow("offline", "failed: version 3 reached no hive", 2)
+}
+
+func TestRelease_FailureLeavesASupersededVersionAlone(t *testing.T) {
+	s := running(t, "web", "web", "web")
+	s.must(s.apply(withRelease("b")))
+	s.stepUntil("b a a")
+	s.must(s.apply(withRelease("fails")))
+	s.execute()
+	hives := s.summary()
+	for range 20 {
+		s.execute()
+	}
+	s.pass(time.Minute)
+	s.expectNow(hives, "failed: version 3 reached no hive", 2)
+}
+
+func TestRelease_AQueuedVersionFailsWithAnUnknownOne(t *testing.T) {
+	s := running(t, "web", "web")
+	s.hang = true
+	s.must(s.apply(withRelease("b")))
+	s.pass(time.Second)
+	s.must(s.apply(withRelease("c")))
+	s.hive("h1").silent = true
+	s.pass(time.Minute)
+	s.expectNow("a a", "failed: version 3 reached no hive, because of its release command: run 1 on h1 has an unknown outcome", 1)
+}
+
+func TestRelease_SurvivesAnOutageOfTheNodes(t *testing.T) {
+	s := running(t, "web")
+	s.hang = true
+	s.must(s.apply(withRelease("b")))
+	s.pass(time.Second)
+	s.hive("h1").silent, s.hang = true, false
+	s.pass(time.Second)
+	s.now = s.now.Add(time.Hour)
+	s.pass(5 * time.Second) // the hive has yet to reconnect
+	s.hive("h1").silent = false
+	s.pass(time.Minute)
+	s.expectNow("b", "healthy", 1)
+}
+
+func TestRun_DoesNotStartAfterItWasUnknown(t *testing.T) {
+	s := running(t, "web")
+	s.must(s.startRun(wire.AppRunStart{Command: []string{"ls"}}))
+	for !s.app.Runs[0].Allowed {
+		s.step()
+	}
+	s.hive("h1").silent = true
+	s.pass(time.Minute)
+	s.hive("h1").silent = false
+	if s.pass(time.Minute); len(s.commands) > 0 || s.app.Runs[0].State != wire.RunFailed {
+		t.Errorf("the run is %+v", s.app.Runs[0])
+	}
 }
 
 func TestRelease_WaitsForAnEarlierOne(t *testing.T) {
@@ -178,10 +241,14 @@ func TestSchedule_RunsDoNotOverlap(t *testing.T) {
 	}
 	s.hive("h1").silent, s.hang = true, false
 	s.pass(35 * time.Minute)
-	s.expectNow("a a", "degraded: run 1 on h1 has an unknown outcome", 1)
+	s.hive("h1").drained = true
+	s.pass(10 * time.Minute)
+	s.expectNow("offline a", "degraded: run 1 on h1 has an unknown outcome", 1)
 	s.cancelRun(1)
 	s.pass(10 * time.Minute)
-	if s.expectNow("a a", "degraded: h1 is silent", 2); s.commands[1].hive != "h2" || len(s.app.Runs) != 3 {
+	s.hive("h1").silent = false
+	s.pass(time.Second)
+	if s.expectNow("offline a", "healthy", 2); s.commands[1].hive != "h2" || len(s.app.Runs) != 3 || !s.commands[0].reply.Cancelled {
 		t.Errorf("the runs are %+v", s.app.Runs)
 	}
 }
@@ -232,10 +299,10 @@ func TestMaxHives(t *testing.T) {
 	s.hive("h2").drained = false
 	s.expect("- a -", "healthy")
 
-	s.hive("h2").silent, s.hive("h2").wasActive = true, true
+	s.hive("h2").silent = true // before it has reported the start
 	s.label("h2", "db")
 	s.expect("- offline -", "degraded: the app is on h2, which is silent and may still run it")
-	s.hive("h2").silent, s.hive("h2").wasActive = false, false
+	s.hive("h2").silent = false
 	s.expect("a offline -", "healthy")
 
 	s.must(s.apply(limited("db", 1)))
@@ -246,6 +313,22 @@ func TestMaxHives(t *testing.T) {
 	s.expect("offline a a", "healthy")
 	s.must(s.apply(limited("db", 1)))
 	s.expect("offline a a", "degraded: remove the labels of the others")
+}
+
+func TestDrain_DuringTheFirstRollout(t *testing.T) {
+	s := scene{newWorld("web", "web"), t}
+	s.must(s.apply(definition("a", "web", "rollback")))
+	s.stepUntil("a offline")
+	s.hive("h2").drained = true
+	for range 5 {
+		s.execute()
+	}
+	if first := (wire.Agent{State: wire.Up, Config: s.app.Candidate.Config}); !agentconfig.AppMustSkip(s.hive("h2").agent, first) {
+		t.Error("the rollout would start the drained hive")
+	}
+	s.expect("a offline", "healthy: h2 is drained")
+	s.hive("h2").drained = false
+	s.expect("a a", "healthy")
 }
 
 // Replicas decide on old data and die at any step, while labels, drains and versions change.

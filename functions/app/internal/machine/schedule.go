@@ -57,7 +57,7 @@ func (p *pass) tick() {
 		return
 	}
 	h, why := p.chooseHive(wire.RunSchedule, "")
-	if r := p.activeRun(wire.RunSchedule); r != nil {
+	if r := p.blockingRun(wire.RunSchedule); r != nil {
 		h, why = nil, r.describe()
 	} else if h != nil {
 		why = "Muster could not start it in time"
@@ -101,7 +101,7 @@ func (p *pass) untilTick() time.Duration {
 // scheduleFault returns why a scheduled app needs attention, or "". Only a later run that succeeds ends that.
 func (p *pass) scheduleFault() string {
 	r := p.latestRun(func(r Run) bool { return r.Kind == wire.RunSchedule && (!r.isActive() || r.State == wire.RunUnknown) })
-	switch active := p.activeRun(wire.RunSchedule); {
+	switch active := p.blockingRun(wire.RunSchedule); {
 	case p.good.schedule == "":
 	case r != nil && r.State != wire.RunSucceeded:
 		advice := "To try again now: muster app run " + p.Name

@@ -27,6 +27,12 @@ func (p *pass) mayRun(h *Hive) bool {
 	return (h.Stamped || p.Select.Matches(h.Labels)) && (h.runs() || h.WasActive)
 }
 
+// mayHaveMissedStop reports whether the hive has been given a version, and no report shows that it has
+// applied the declaration which stops it.
+func (h *Hive) mayHaveMissedStop() bool {
+	return h.Version != 0 && h.State == wire.Offline && h.Sync != fleet.InSync && !h.Follows
+}
+
 // assignSlots returns the next value of [App.Slots], sorted by hive. It never takes the slot of a hive
 // that may be running, even if that exceeds the limit.
 func (p *pass) assignSlots() (slots []Slot) {
@@ -38,7 +44,7 @@ func (p *pass) assignSlots() (slots []Slot) {
 		h := &p.Hives[i]
 		slot, hasSlot := findSlot(p.Slots, h.Name)
 		switch matches := p.Select.Matches(h.Labels); {
-		case p.mayRun(h), hasSlot && (h.Unreadable || h.LabelsUnreadable || h.isStopping()):
+		case p.mayRun(h), hasSlot && (h.Unreadable || h.LabelsUnreadable || h.isStopping() || h.mayHaveMissedStop()):
 			slots = append(slots, Slot{Hive: h.Name})
 		case matches && hasSlot && slot.LeftAt.IsZero():
 			idle = append(idle, h)

@@ -183,6 +183,7 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 		rollout = p.Observation.Rollouts[p.Rollout.Name]
 	}
 	c, faults := p.Candidate, summarize(wire.AppHiveUnhealthy, wire.AppHiveSilent, wire.AppHiveUnsupported)
+	lostRun := p.latestRun(func(r Run) bool { return r.blocks() && r.State == wire.RunUnknown })
 	slotState, slotMessage := p.describeSlots(counts[wire.AppHiveHeldBack])
 	switch {
 	case p.Paused:
@@ -191,6 +192,8 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 		return wire.AppDegraded, p.Problem
 	case p.Removed && faults != "" && counts[wire.AppHivePending] == 0:
 		return wire.AppDegraded, "the removal is waiting: " + faults
+	case p.Removed && lostRun != nil:
+		return wire.AppDegraded, fmt.Sprintf("the removal is waiting: %s; to go on: muster app cancel %s %d", lostRun.describe(), p.Name, lostRun.Run)
 	case p.Removed:
 		return wire.AppRemoving, ""
 	case rollout.State == wire.RolloutPaused && (c == nil || !c.RollBack || p.Rollout.CatchUp || p.Rollout.Returning):
