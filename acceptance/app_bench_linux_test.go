@@ -90,7 +90,7 @@ func BenchmarkShipLargest(b *testing.B) { benchmarkShipMemory(b, 0, wire.FileMax
 // BenchmarkShipDirectory is like BenchmarkShipLargest, for directories up to the largest number of entries.
 // It also reports the time until the agent runs again after a crash.
 func BenchmarkShipDirectory(b *testing.B) {
-	for _, size := range []struct{ files, bytes int64 }{{5_000, 50e6}, {50_000, 500e6}, {195_000, 900e6}} {
+	for _, size := range []struct{ files, bytes int64 }{{5_000, 50e6}, {50_000, 500e6}, {195_000, 780e6}} {
 		b.Run(fmt.Sprint(size.files, "-files"), func(b *testing.B) { benchmarkShipMemory(b, size.files, size.bytes) })
 	}
 }
@@ -160,6 +160,7 @@ func benchmarkShipMemory(b *testing.B, files, bytes int64) {
 		starts := func() int { return strings.Count(hive.err.String(), "agent started") }
 		before := starts()
 		b.ReportMetric(timeUntil(b, func() { killAgentsIn(store) }, func() bool { return starts() > before }), "s/restart")
+		b.ReportMetric(peakMemory(hive)-small[2], "MB/hive")
 	}
 }
 

@@ -76,3 +76,35 @@ rollout: {healthy_for: 100ms}
 		t.Errorf("after the host's return: %+v", s)
 	}
 }
+
+// The app has moved since the backup. Following the advice after the restore must not start a second copy.
+func TestApps_RestoreKeepsTheLimit(t *testing.T) {
+	t.Parallel()
+	c := startAppCluster(t)
+	c.startHive("h2", "--token", c.asAdmin("user", "add", "hive:h2", "--labels", "role=spare"))
+	file := c.writeFile("web.yaml", "{app: web, select: {role: web}, max_hives: 1, config: "+pidWriter+", rollout: {healthy_for: 100ms}}")
+	c.asOperator("apply", "-f", file)
+	c.asAdmin("backup", c.path("backup"))
+	setLabel(t, c.nc, "h2", "role", "web")
+	move := []string{"declare", "label", "h1", "--labels", "role=spare", "--context", c.operator}
+	c.refused(3, "starts the app, without the data", move...)
+	c.must(append(move, "--prune")...)
+	natstest.Eventually(t, clusterLimit, "the app has moved", func() bool { return c.pid("h2", "web") != 0 })
+
+	c.restoreBackup()
+	accept := []string{"declare", "accept", "h1", "-o", "table", "--context", c.operator}
+	waitHive(t, c.nc, "h1", func(s *wire.HiveStatus) bool { return strings.Contains(s.Problem, "held") })
+	c.refused(4, "max_hives", accept...)
+	c.asOperator("apply", "-f", file, "--detach")
+	waitApp(t, c.nc, "web", func(s *wire.AppStatus) bool { return strings.Contains(s.Message, "the app is on h1, h2") })
+	c.refused(4, "max_hives", accept...)
+	setLabel(t, c.nc, "h2", "role", "web")
+	c.must(append(move, "--prune")...)
+	waitApp(t, c.nc, "web", func(s *wire.AppStatus) bool {
+		return s.Hives == 1 && s.Versions[0].Hives <= 1 && s.Counts[wire.AppHiveHeldBack] == 0
+	})
+	c.must(accept...)
+	if waitApp(t, c.nc, "web", appIs(wire.AppHealthy, 1, 1)); c.pid("h1", "web") != 0 || c.pid("h2", "web") == 0 {
+		t.Error("the app runs on h1, or does not run on h2")
+	}
+}

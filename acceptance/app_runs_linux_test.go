@@ -118,20 +118,23 @@ func TestApps_BadStackIsRefused(t *testing.T) {
 	}
 	c.writeFile("src/start", "not executable")
 	for fields, want := range map[string]string{
-		"  files:\n    app: {from: venv}":                     `6: config.files.app: cannot ship the directory`,
-		"  files:\n    app: {from: src, executable: true}":    "6: config.files.app.executable does not apply",
-		"  files: {app: {from: src}}\nrelease: [./app/start]": "6: ./app/start must be an executable file",
-		"  files:\n    c: {template: '{{DB}}'}":               "6: config.files.c.template names DB",
-		"  env:\n    DB: {service: dbb}":                      "6: the service dbb does not exist",
-		"  env:\n    DB: {service: db, part: ip}":             "6: app web: config.env.DB must be",
-		"  check: {tcp: 5432}":                                "5: app web: config.check must be",
-		"  schedule: every 1m":                                "5: app web: schedule belongs beside config",
-		"schedule: 61 * * * *":                                "5: app web: schedule",
-		"  check: {tcp: ':1'}\nschedule: every 1m":            "5: app web: config.check needs a command that keeps running",
-		"release: migrate":                                    "5: field release must be an array",
-		"release: []":                                         "5: app web: release must be a program",
-		"release: [./migrate]":                                "5: app web: release starts ./migrate, which is not in",
-		"max_hives: 0":                                        "5: app web: max_hives must be from 1",
+		"  files:\n    app: {from: venv}":                               `6: config.files.app: cannot ship the directory`,
+		"  files:\n    app: {from: src, executable: true}":              "6: config.files.app.executable does not apply",
+		"  files: {app: {from: src}}\nrelease: [./app/start]":           "6: ./app/start must be an executable file",
+		"  files:\n    c: {template: '{{DB}}'}":                         "6: config.files.c.template names DB",
+		"  env:\n    DB: {service: dbb}":                                "6: the service dbb does not exist",
+		"  env:\n    DB: {service: db, part: ip}":                       "6: app web: config.env.DB must be",
+		"  check: {tcp: 5432}":                                          "5: app web: config.check must be",
+		"  schedule: every 1m":                                          "5: app web: schedule belongs beside config",
+		"schedule: 61 * * * *":                                          "5: app web: schedule",
+		"  check: {tcp: ':1'}\nschedule: every 1m":                      "5: app web: config.check needs a command that keeps running",
+		"release: migrate":                                              "5: field release must be an array",
+		"schedule:":                                                     "5: schedule is empty",
+		"release: [node x.js]":                                          "5: app web: release is one word",
+		"  env: {A: {service: a}}\n  service: {name: a, address: ':1'}": "5: the service a does not exist",
+		"release: []":                                                   "5: app web: release must be a program",
+		"release: [./migrate]":                                          "5: app web: release starts ./migrate, which is not in",
+		"max_hives: 0":                                                  "5: app web: max_hives must be from 1",
 	} {
 		c.refused(3, "web.yaml:"+want, "apply", "-f", c.writeFile("web.yaml", "app: web\nselect: {role: web}\nconfig:\n  command: [sleep, 600]\n"+fields+"\n"), "--context", c.operator)
 	}

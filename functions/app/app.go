@@ -81,7 +81,7 @@ func New(deps Deps) runtime.Function {
 			}, f.list),
 			runtime.NewOp[struct{}, wire.AppStatus](runtime.Op{
 				Name: "status", Description: "shows an app's versions, hives and recent changes", IDs: app, Codes: []wire.Code{wire.AppNotFound, wire.CorruptRecord},
-				Command: spec.Command{Examples: []string{"web"}, Omit: []string{"config", "config_hash", "counts", "id"}},
+				Command: spec.Command{Examples: []string{"web"}, Omit: []string{"config", "config_hash", "counts", "id", "cancelled"}},
 			}, f.status),
 			runtime.NewOp[wire.AppApply, wire.AppPlan](runtime.Op{
 				Name: "plan", Description: "shows what apply would do", IDs: app, Command: spec.Command{Hidden: true}, // see muster apply --diff

@@ -223,7 +223,7 @@ func shorten(text string) string {
 	return strings.ToValidUTF8(text[:maxErrorLen], "") + "…"
 }
 
-// observe returns the hives that the selector may match or that have the app's agent. A hive counts as
+// observe returns the hives that the selector may match, or that have the app's agent, after a restore also undeclared. A hive counts as
 // silent until it has reported since the latest restore.
 func (f *fleetCache) observe(app string, selector machine.Selector, rollouts map[string]wire.RolloutStatus, latest restore, now time.Time) machine.Observation {
 	f.mu.Lock()
@@ -238,7 +238,7 @@ func (f *fleetCache) observe(app string, selector machine.Selector, rollouts map
 			labels, labelsCorrupt = nil, false
 		}
 		agent, at := h.agents.Find(app)
-		if at < 0 && !h.unreadable && !labelsCorrupt && !selector.Matches(labels) {
+		if at < 0 && !h.unreadable && !labelsCorrupt && !selector.Matches(labels) && (latest.id == "" || !h.report.lists(app)) {
 			continue
 		}
 		observed := machine.Hive{Name: h.name, Labels: labels, LabelsUnreadable: labelsCorrupt, Revision: h.revision, Unreadable: h.unreadable}
@@ -257,6 +257,16 @@ func (f *fleetCache) observe(app string, selector machine.Selector, rollouts map
 		o.Hives = append(o.Hives, observed)
 	}
 	return o
+}
+
+// lists reports whether the report has the agent. r may be nil.
+func (r *report) lists(name string) bool {
+	if r == nil {
+		return false
+	}
+	agents := r.agents
+	_, listed := agents.Seek(name)
+	return listed
 }
 
 // describe adds to h what the report says about the agent.

@@ -61,7 +61,7 @@ func (f *function) pollRuns(ctx context.Context, app string, requests []machine.
 	_ = parallel.ForEach(len(requests), maxConcurrentWrites, func(i int) error {
 		hive := requests[i].Hive
 		if err := f.Bus.AskAt(ctx, wire.HiveRun(hive, app), wire.HiveReply(hive, rand.Text()), requests[i].RunRequest, &replies[i]); errors.Is(err, wire.ErrSilent) {
-			problems[i] = "its hive does not reply; check that it runs, and that its NATS user and the replicas' are from this release"
+			problems[i] = "its hive does not reply; if the hive is running, update the NATS users with muster perms"
 		} else if err != nil {
 			problems[i] = shorten(wire.AsError(err).Message)
 		}

@@ -155,7 +155,7 @@ func New(deps Deps) spec.Function {
 				Description: "removes the entries of agents whose destruction the hive has confirmed",
 			}, f.prune),
 			spec.NewOp[struct{}, wire.Declaration](spec.Op{
-				Name: "accept", IDs: hive, Changes: true, Added: true, Codes: writeCodes(wire.HiveNotDeclared),
+				Name: "accept", IDs: hive, Changes: true, Added: true, Codes: writeCodes(wire.HiveNotDeclared, wire.AppState),
 				Description: "lets a hive apply a declaration that was restored from a backup and differs from what it runs",
 			}, f.accept),
 			spec.NewOp[struct{}, wire.Declaration](spec.Op{

@@ -7,6 +7,8 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/functions/internal/references"
+	"muster/internal/agentconfig"
 	"muster/internal/fleet"
 	"muster/internal/parallel"
 	"muster/runtime/spec"
@@ -49,6 +51,9 @@ func (f *function) accept(ctx context.Context, r *spec.Request[struct{}]) (any, 
 		if mark.ID == "" || mark.Accepted {
 			return store.Decision{}, nil
 		}
+		if err := f.checkLimits(ctx, hive, d); err != nil {
+			return store.Decision{}, err
+		}
 		mark.Accepted = true
 		return store.Decision{Changed: true}, d.setRestored(mark, at.Revision)
 	})
@@ -56,6 +61,34 @@ func (f *function) accept(ctx context.Context, r *spec.Request[struct{}]) (any, 
 		return nil, err
 	}
 	return f.buildReply(hive, result, ""), nil
+}
+
+// checkLimits fails if accepting d could start an app beyond its max_hives. The app may have moved to
+// another hive since the backup.
+func (f *function) checkLimits(ctx context.Context, hive string, d *document) error {
+	var limited []string
+	for _, a := range d.agents {
+		if _, isApps := agentconfig.StampOf(wire.Config(a.config)); !isApps || a.state != wire.Up || f.appBucket == nil {
+			continue
+		}
+		stored, err := store.Read(ctx, f.appBucket, a.name)
+		if err != nil && !references.IsDenied(err) {
+			return err
+		} else if app, err := fleet.DecodeApp(stored.Value); err == nil && app.MaxHives > 0 && (app.Paused || len(app.Slots) > app.MaxHives) {
+			limited = append(limited, a.name)
+		}
+	}
+	if limited == nil {
+		return nil
+	}
+	report, _, err := f.readReport(ctx, hive)
+	for _, name := range limited {
+		if err == nil && (report == nil || report.Agents[name].State == "" || report.Agents[name].Held && report.Agents[name].State != wire.Up) {
+			return wire.Errorf(wire.AppState, "this would start app %s, which has max_hives and may have moved since the backup; "+
+				"give its labels only to the hive with its data, apply its files, and see muster app status %[1]s", name)
+		}
+	}
+	return err
 }
 
 func isRestoredField(f fleet.Field) bool { return f.Name == fleet.RestoredField }

@@ -10,10 +10,9 @@ import (
 	"archive/tar"
 	"bufio"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
@@ -37,7 +36,7 @@ type Entry struct {
 	Link       string // the target of a symbolic link
 	Executable bool
 
-	SHA256       string // of a regular file
+	Checksum     uint32 // the CRC-32 of a regular file. It is a hint: only the archive has a digest
 	Offset, Size int64  // of its contents in the archive
 }
 
@@ -154,8 +153,8 @@ func writeEntry(archive *tar.Writer, dir *os.Root, prefix string, d fs.DirEntry,
 
 // List returns the entries of an archive, each after its parent. It adds the parents that the archive omits.
 func List(r io.Reader) (entries []Entry, _ error) {
-	counted := &counter{Reader: bufio.NewReaderSize(r, 64<<10)}
-	archive, sum, buffer := tar.NewReader(counted), sha256.New(), make([]byte, 64<<10)
+	counted := &counter{Reader: bufio.NewReaderSize(r, 256<<10)}
+	archive, sum, buffer := tar.NewReader(counted), crc32.NewIEEE(), make([]byte, 64<<10)
 	isDir := map[string]bool{".": true} // has an entry for each path so far
 	var add func(e Entry) error
 	add = func(e Entry) error {
@@ -193,7 +192,7 @@ func List(r io.Reader) (entries []Entry, _ error) {
 			if e.Size, err = io.CopyBuffer(sum, archive, buffer); err != nil {
 				return nil, fmt.Errorf("read %q: %w", e.Path, err)
 			}
-			e.SHA256, e.Executable = hex.EncodeToString(sum.Sum(nil)), h.Mode&0o100 != 0
+			e.Checksum, e.Executable = sum.Sum32(), h.Mode&0o100 != 0
 		default:
 			return nil, fmt.Errorf("%.200q is not a regular file, a directory or a symbolic link", e.Path)
 		}

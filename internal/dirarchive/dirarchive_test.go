@@ -3,9 +3,9 @@ package dirarchive
 import (
 	"archive/tar"
 	"bytes"
-	"crypto/sha256"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path"
 	"path/filepath"
@@ -119,7 +119,7 @@ func FuzzList(f *testing.F) {
 			if !isDir[path.Dir(e.Path)] || !filepath.IsLocal(e.Path) || e.Link != "" && !filepath.IsLocal(path.Join(path.Dir(e.Path), e.Link)) {
 				t.Fatalf("accepted %+v", e)
 			}
-			if isDir[e.Path] = e.IsDir; e.SHA256 != "" && e.SHA256 != fmt.Sprintf("%x", sha256.Sum256(archive[e.Offset:e.Offset+e.Size])) {
+			if isDir[e.Path] = e.IsDir; e.Checksum != crc32.ChecksumIEEE(archive[e.Offset:e.Offset+e.Size]) {
 				t.Fatalf("the contents of %+v are elsewhere", e)
 			}
 		}

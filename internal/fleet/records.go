@@ -99,6 +99,8 @@ type App struct {
 	Removed   bool          `json:"removed"`
 	Paused    bool          `json:"paused"`
 	Runs      []wire.AppRun `json:"recent_runs"`
+	MaxHives  int           `json:"max_hives"`
+	Slots     []struct{}    `json:"slots"` // one for each hive that may run an app with MaxHives
 }
 
 // ReleaseHive returns the hive that needs the candidate's files and secrets for its release command, or "".

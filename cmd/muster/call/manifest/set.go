@@ -33,6 +33,8 @@ func (s Set) addApp(e entry, d origin) *wire.Error {
 		return wire.Invalid("", "a document has either app, select, config and rollout, or the fields of a hive; separate documents with ---")
 	case !wire.ValidName(e.App):
 		return wire.Invalid("app", "app is required, and must match %s", wire.NamePattern)
+	case agentconfig.Field(wire.Config(d.JSON), "schedule").Kind() == 'n': // the job would run all the time
+		return wire.Invalid("schedule", "schedule is empty; give one, or remove the field")
 	case earlier != nil:
 		return wire.Invalid("app", "app %s is also defined in %s", e.App, earlier.Place("app"))
 	}

@@ -20,8 +20,10 @@ import (
 func checkServices(ctx context.Context, client *caller.Client, set manifest.Set, hooks hookHives) error {
 	places, registered := map[string]string{}, map[string]bool{}
 	for _, c := range set.Configs() {
-		spec, _ := agentconfig.Parse(*c.Value) // other checks report the error
-		registered[spec.Service.Name] = true
+		spec, _ := agentconfig.Parse(*c.Value)                    // other checks report the error
+		if !slices.Contains(spec.Services(), spec.Service.Name) { // an agent that waits for its own service never registers it
+			registered[spec.Service.Name] = true
+		}
 		for _, variable := range slices.Sorted(maps.Keys(spec.EnvServices)) {
 			if name := spec.EnvServices[variable].Name; places[name] == "" && !hooks.has(ctx, c.Hive) {
 				places[name] = c.Place("env." + variable)
@@ -44,7 +46,7 @@ func checkServices(ctx context.Context, client *caller.Client, set manifest.Set,
 	var missing []error
 	for _, name := range unknown {
 		if !slices.ContainsFunc(apps, func(a wire.AppStatus) bool { return len(a.Versions) > 0 && serviceOf(a.Versions[0].Config) == name }) {
-			missing = append(missing, fmt.Errorf("%s: the service %s does not exist, and no app registers it; muster resolve services lists those that do", places[name], name))
+			missing = append(missing, fmt.Errorf("%s: the service %s does not exist, and no other app registers it; muster resolve services lists those that do", places[name], name))
 		}
 	}
 	if missing != nil {

@@ -124,7 +124,7 @@ func (c *Logs) printAll(ctx context.Context, a app) error {
 	var listedAt time.Time
 	for isFirst := true; ; isFirst = false {
 		if time.Since(listedAt) >= listInterval {
-			if err := c.list(ctx, a, streams, isFirst); err != nil && ctx.Err() == nil && (isFirst || cmdio.ExitCodeOf(err) != cli.Unavailable) {
+			if err := c.list(ctx, a, streams, isFirst); err != nil && ctx.Err() == nil && (isFirst || !isTransient(err)) {
 				return err
 			}
 			listedAt = time.Now()

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/internal/caller"
@@ -74,7 +76,7 @@ func (a app) follow(ctx context.Context, number int, out *stream) (wire.AppRun, 
 	for shown := ""; ; {
 		r, err := a.find(ctx, number)
 		note := r.Detail
-		if err != nil && cmdio.ExitCodeOf(err) != cli.Unavailable {
+		if err != nil && !isTransient(err) {
 			return r, err
 		} else if err != nil {
 			note = ship.Plain(err).Error() + "; retrying"
@@ -96,6 +98,12 @@ func (a app) follow(ctx context.Context, number int, out *stream) (wire.AppRun, 
 			return r, cli.Exit(cli.Interrupted, errors.New("interrupted"))
 		}
 	}
+}
+
+// isTransient reports whether a request may succeed later. A connection closes for good when its user is
+// no longer known, as after a restore.
+func isTransient(err error) bool {
+	return cmdio.ExitCodeOf(err) == cli.Unavailable && !errors.Is(err, nats.ErrConnectionClosed)
 }
 
 func describe(r wire.AppRun) string {

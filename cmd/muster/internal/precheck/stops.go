@@ -22,11 +22,14 @@ type AppStop struct {
 	App, Owner string
 	Hives      []string // on which the agent is set offline
 	Whole      bool     // no instance is left or, if one of those that stop is healthy, no healthy one
+	Moves      bool     // a hive that max_hives holds back takes over
 }
 
 func (s AppStop) String() string {
 	text := "the new labels set the agent offline on " + cmdio.AbbreviateList(s.Hives)
-	if s.Whole {
+	if s.Moves {
+		text += ", after which a hive that is held back starts the app, without the data"
+	} else if s.Whole {
 		text += ", which stops the whole app"
 	}
 	return text
@@ -106,7 +109,7 @@ func (r Relabelling) Stops(ctx context.Context, client *caller.Client, apps []wi
 		if err != nil {
 			return nil, err
 		}
-		stop, best := AppStop{App: app.App, Owner: app.Owner, Whole: true}, noInstance
+		stop, best := AppStop{App: app.App, Owner: app.Owner, Whole: true, Moves: app.Counts[wire.AppHiveHeldBack] > 0}, noInstance
 		for i, state := range instances {
 			if best = max(best, state); state != noInstance {
 				stop.Hives = append(stop.Hives, leaves[i])
@@ -179,5 +182,9 @@ func ReadApps(ctx context.Context, client *caller.Client) ([]wire.AppStatus, err
 
 // ErrWholeApp is the refusal to stop all instances of an app.
 func ErrWholeApp(s AppStop) error {
-	return cli.Exit(cli.Refused, fmt.Errorf("app %s: %v; correct the labels or, to stop the app, add --prune", s.App, s))
+	intent := "stop the app"
+	if s.Moves {
+		intent = "move the app after you have drained the old hive and copied its data"
+	}
+	return cli.Exit(cli.Refused, fmt.Errorf("app %s: %v; correct the labels or, to %s, add --prune", s.App, s, intent))
 }

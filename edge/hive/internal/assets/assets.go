@@ -14,7 +14,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -51,9 +50,8 @@ const (
 
 // asset is one entry of a cache.
 type asset struct {
-	agentconfig.File                   // Path is "" for the value of a variable
-	variable         string            // the variable's name, or ""
-	section          *io.SectionReader // the contents of a directory's file, which has no entry of its own
+	agentconfig.File        // Path is "" for the value of a variable
+	variable         string // the variable's name, or ""
 }
 
 func assetsOf(spec agentconfig.Spec) (all []asset) {
@@ -216,7 +214,7 @@ func (c Cache) Remove() error { return os.RemoveAll(c.dir) }
 // prune deletes the entries that are neither installed nor needed by one of specs. It leaves secrets to
 // [Cache.PruneSecrets].
 func (c Cache) prune(specs ...agentconfig.Spec) error {
-	unused, err := c.unused(c.readManifest().Keys, specs)
+	unused, err := c.unused(c.installedKeys(), specs)
 	return errors.Join(err, c.removeAll(slices.DeleteFunc(unused, isOfSecret)))
 }
 

@@ -63,8 +63,6 @@ func (c Cache) writeCopy(name string, a asset, freed int64) error {
 	var contents io.Reader
 	if a.Text != nil {
 		contents = strings.NewReader(*a.Text)
-	} else if a.section != nil {
-		contents = io.LimitReader(a.section, a.Size) // the limit keeps io.Copy's buffer small
 	} else {
 		if !c.isIntact(a) {
 			return errDamaged
@@ -76,7 +74,7 @@ func (c Cache) writeCopy(name string, a asset, freed int64) error {
 		defer entry.Close() //nolint:errcheck // read-only file
 		contents = entry
 	}
-	if a.Size-freed > wire.SecretMax && a.section == nil { // checkTrees has checked the space for a directory
+	if a.Size-freed > wire.SecretMax {
 		if err := c.checkSpace(a.Size); err != nil {
 			return err
 		}

@@ -1,15 +1,18 @@
 package assets
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
 	"path"
 	"slices"
 	"strings"
+	"syscall"
 
 	"muster/internal/agentconfig"
 	"muster/internal/dirarchive"
@@ -22,7 +25,18 @@ import (
 const (
 	directoryKey = "directory"
 	linkPrefix   = "link:" // followed by the link's target
+	crcPrefix    = "crc:"  // followed by a file's CRC-32, which shows whether the agent has changed it
 )
+
+func keyOf(e dirarchive.Entry) string {
+	switch {
+	case e.IsDir:
+		return directoryKey
+	case e.Link != "":
+		return linkPrefix + e.Link
+	}
+	return fmt.Sprintf("%s%08x", crcPrefix, e.Checksum)
+}
 
 // tree is the open archive of one shipped directory.
 type tree struct {
@@ -71,11 +85,6 @@ func placeBelow(dir string, entries []dirarchive.Entry, files []agentconfig.File
 	return entries
 }
 
-// file returns the asset of a regular file.
-func (t tree) file(e dirarchive.Entry) asset {
-	return asset{File: agentconfig.File{Path: e.Path, SHA256: e.SHA256, Size: e.Size, Executable: e.Executable}, section: io.NewSectionReader(t.archive, e.Offset, e.Size)}
-}
-
 // checkTrees fails if the directories of spec are invalid, or if the disk lacks the space for their new files.
 func (c Cache) checkTrees(spec agentconfig.Spec) error {
 	const block = 4096
@@ -87,7 +96,7 @@ func (c Cache) checkTrees(spec agentconfig.Spec) error {
 		installed := c.readManifest().Paths
 		for _, t := range trees {
 			for _, e := range t.entries {
-				if key := installed[e.Path]; key == "" || e.SHA256 != "" && !strings.HasPrefix(key, e.SHA256) {
+				if installed[e.Path] != keyOf(e) {
 					size += (max(e.Size, 1) + block - 1) / block * block
 				}
 			}
@@ -104,27 +113,67 @@ func (c Cache) checkTrees(spec agentconfig.Spec) error {
 // unpack installs one directory. Each parent is a real directory by the time that its entries are
 // placed, so nothing is written through a link.
 func (in *installation) unpack(t tree) error {
+	buffer := make([]byte, 128<<10)
 	for _, e := range t.entries {
 		var err error
-		key := directoryKey
 		switch {
 		case e.IsDir:
 			err = in.placeDirectory(e.Path)
 		case e.Link != "":
-			key = linkPrefix + e.Link
 			err = in.placeLink(e.Path, e.Link)
 		default:
-			a := t.file(e)
-			if key = a.key(); !in.isCopy(in.abs(a.Path), a) {
-				err = in.replace(a)
-			}
+			err = in.placeFile(t, e, buffer)
 		}
 		if err != nil {
 			return fmt.Errorf("install file %s: %w", e.Path, withoutPath(err))
 		}
-		in.Paths[e.Path] = key
+		in.Paths[e.Path] = keyOf(e)
 	}
 	return nil
+}
+
+// placeFile compares the bytes, which is several times faster than hashing them.
+func (in *installation) placeFile(t tree, e dirarchive.Entry, buffer []byte) error {
+	mode := asset{File: agentconfig.File{Executable: e.Executable}}.mode()
+	info, err := os.Lstat(in.abs(e.Path))
+	isEqual := err == nil && info.Mode().IsRegular() && info.Size() == e.Size && hasContents(in.abs(e.Path), io.NewSectionReader(t.archive, e.Offset, e.Size), buffer)
+	switch {
+	case isEqual && info.Mode() == mode && !isShared(info):
+		return nil
+	case isEqual: // it holds nothing of the agent's
+		err = in.root.Remove(e.Path)
+	case err == nil:
+		_, err = in.vacate(e.Path, directoryKey)
+	case errors.Is(err, fs.ErrNotExist):
+		err = nil
+	}
+	if err != nil {
+		return err
+	}
+	f, err := in.root.OpenFile(e.Path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, mode)
+	if err != nil {
+		return err
+	}
+	in.Paths[e.Path] = keyOf(e) // so that the next attempt replaces a partial file
+	_, err = io.CopyBuffer(struct{ io.Writer }{f}, io.NewSectionReader(t.archive, e.Offset, e.Size), buffer)
+	return cmp.Or(err, f.Close())
+}
+
+// hasContents reports whether a file begins with want.
+func hasContents(name string, want io.Reader, buffer []byte) bool {
+	f, err := os.Open(name)
+	if err != nil {
+		return false
+	}
+	defer f.Close() //nolint:errcheck // read-only file
+	for a, b := buffer[:len(buffer)/2], buffer[len(buffer)/2:]; ; {
+		n, err := want.Read(a)
+		if _, readErr := io.ReadFull(f, b[:n]); readErr != nil || !bytes.Equal(a[:n], b[:n]) || err != nil && !errors.Is(err, io.EOF) {
+			return false
+		} else if err != nil {
+			return true
+		}
+	}
 }
 
 func (in *installation) placeDirectory(name string) error {
@@ -159,6 +208,15 @@ func (in *installation) isInstalled(name, key string) bool {
 	} else if key == directoryKey {
 		info, err := os.Lstat(in.abs(name))
 		return err == nil && info.IsDir()
+	} else if strings.HasPrefix(key, crcPrefix) {
+		f, err := os.OpenFile(in.abs(name), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+		if err != nil {
+			return false
+		}
+		defer f.Close() //nolint:errcheck // read-only file
+		sum := crc32.NewIEEE()
+		_, err = io.Copy(sum, f)
+		return err == nil && key == keyOf(dirarchive.Entry{Checksum: sum.Sum32()})
 	}
 	return in.holds(in.abs(name), key)
 }

@@ -1,7 +1,6 @@
 package assets
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -13,39 +12,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-json-experiment/json"
-
 	"muster/internal/agentconfig"
 )
-
-// manifest records what is installed.
-type manifest struct {
-	Paths map[string]string `json:"paths"` // the key of each file in the agent's directory
-	Keys  []string          `json:"keys"`  // all keys, including those of variables
-	// Rendered lists the paths of the files that were made from templates, and so may contain secrets.
-	Rendered []string `json:"rendered,omitempty"`
-	Moved    []move   `json:"moved,omitempty"`
-}
-
-// readManifest returns an empty manifest if none is readable. Files are then left behind or moved
-// aside, which loses nothing.
-func (c Cache) readManifest() (m manifest) {
-	if text, err := os.ReadFile(c.path(manifestName)); err != nil || json.Unmarshal(text, &m) != nil || m.Paths == nil {
-		return manifest{Paths: map[string]string{}}
-	}
-	return m
-}
-
-// writeManifest ignores failures, because a full disk must not prevent a start.
-func (c Cache) writeManifest(m manifest) {
-	text, _ := json.Marshal(m, json.Deterministic(true)) // the paths came from JSON
-	if old, _ := os.ReadFile(c.path(manifestName)); bytes.Equal(old, text) {
-		return
-	}
-	if partial := c.path(manifestName + partialSuffix); os.WriteFile(partial, text, 0o600) == nil {
-		_ = os.Rename(partial, c.path(manifestName))
-	}
-}
 
 // installation is one call of [Cache.edit].
 type installation struct {
@@ -64,8 +32,10 @@ type installation struct {
 //
 // notice is what the operator should know about, or "". It is valid even if Install fails.
 func (c Cache) Install(spec agentconfig.Spec) (notice string, err error) {
-	if m := c.readManifest(); len(m.Keys)+len(m.Paths)+len(m.Moved) == 0 && !spec.HasAssets() {
-		return "", nil
+	if !spec.HasAssets() {
+		if m := c.readManifest(); len(m.Keys)+len(m.Paths)+len(m.Moved) == 0 {
+			return "", nil
+		}
 	}
 	err = c.withTrees(spec, func(trees []tree) (err error) {
 		notice, err = c.edit(func(in *installation) error { return in.install(spec, trees) })
@@ -204,7 +174,7 @@ func (in *installation) place(a asset) error {
 // replace puts a new copy at the asset's path, whose existing parents must be directories.
 func (in *installation) replace(a asset) error {
 	prepared := in.path(a.copyName())
-	if a.Text == nil && a.section == nil && !in.isCopy(prepared, a) && !in.isIntact(a) {
+	if a.Text == nil && !in.isCopy(prepared, a) && !in.isIntact(a) {
 		return errDamaged
 	}
 	freed, err := in.vacate(a.Path, a.key())

@@ -88,7 +88,7 @@ func isOfSecret(name string) bool {
 func (c Cache) PruneSecrets(running bool, specs []agentconfig.Spec, scrub func() error) error {
 	var installed []string
 	if running {
-		installed = c.readManifest().Keys
+		installed = c.installedKeys()
 	}
 	unused, _ := c.unused(installed, specs) // most agents have no cache
 	if !slices.ContainsFunc(unused, isOfSecret) {

@@ -66,7 +66,7 @@ func (p *Plan) updateStatus(a *agent, now time.Time) {
 		return
 	}
 	if a.reportedState, a.since = state, now; state != wire.StateUnknown {
-		a.changedAt, p.changedAt, a.starting = now, now, false
+		a.changedAt, p.changedAt, a.starting = now, now, a.starting && !a.matches(a.goal(), state, a.appliedConfig)
 	}
 	p.ScheduleReport(now)
 	if prev := a.previous; prev != nil && state != wire.StateUnknown {

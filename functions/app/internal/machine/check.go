@@ -47,6 +47,9 @@ func Check(name string, def wire.AppApply) error {
 	if err := checkCommand("release", def.Release); err != nil {
 		return err
 	}
+	if program, _, hasSpace := strings.Cut(def.Release[0], " "); hasSpace && len(def.Release) == 1 && !strings.Contains(program, "/") {
+		return wire.Invalid("release", "release is one word with a space; separate the program and its arguments with commas")
+	}
 	return checkProgram("release", def.Release[0], spec)
 }
 

@@ -15,6 +15,12 @@ func (a *App) awaits(r *Run) bool { return a.awaitsRelease() && a.Candidate.Rele
 
 func (a *App) awaitsRelease() bool { return a.Candidate.isLive() && a.Candidate.NeedsRelease }
 
+// mustRelease reports whether the app has a release command that has not just succeeded for the candidate's config.
+func (a *App) mustRelease() bool {
+	r := a.latestRun(func(r Run) bool { return r.Kind == wire.RunRelease })
+	return a.Release != nil && (r == nil || r.State != wire.RunSucceeded || r.Config != fingerprint(a.Candidate.Config) || !slices.Equal(r.Command, a.Release))
+}
+
 // inheritRelease keeps a restart from rolling out a config whose release has not succeeded, and from
 // repeating a release that is under way. old is the previous candidate, or nil.
 func (a *App) inheritRelease(old *Candidate) {
@@ -33,7 +39,7 @@ func (p *pass) release() {
 	}
 	c := p.Candidate
 	switch r := p.run(c.ReleaseRun); {
-	case r == nil && p.Release == nil:
+	case r == nil && !p.mustRelease():
 		c.NeedsRelease = false
 	case r == nil:
 		p.startRelease()
@@ -66,7 +72,7 @@ func (p *pass) startRelease() {
 		p.failRelease()
 	} else if h, _ := p.chooseHive(wire.RunRelease, ""); h != nil && p.runningRelease() == nil {
 		p.addRun(wire.AppRun{Kind: wire.RunRelease, Version: c.Number, Hive: h.Name, Command: p.Release, By: c.By}, p.Now)
-		c.ReleaseRun = p.LastRun
+		c.ReleaseRun, p.Runs[0].Config = p.LastRun, fingerprint(c.Config)
 	}
 }
 
@@ -88,9 +94,14 @@ func (p *pass) describeFailedRelease() string {
 	if !c.NeedsRelease || c.Withdrawn || r == nil || r.State == wire.RunPending && !r.Allowed {
 		return ""
 	}
-	advice := "Apply a fix"
-	if r.State != wire.RunFailed {
-		advice = "Check what it has done; applying again repeats it"
+	advice := "Check what it has done; applying again repeats it"
+	switch {
+	case r.State == wire.RunSucceeded:
+		return fmt.Sprintf("version %d reached no hive, because the outcome of a release command was unknown. Since then, %s. Apply again to go on", c.Number, r.describe())
+	case r.State == wire.RunFailed && r.ExitCode == nil:
+		advice = "Remove the cause, and apply again"
+	case r.State == wire.RunFailed && !r.Cancelled:
+		advice = "Apply a fix"
 	}
 	return fmt.Sprintf("version %d reached no hive, because of its release command: %s. %s", c.Number, r.describe(), advice)
 }

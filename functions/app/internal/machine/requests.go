@@ -88,7 +88,7 @@ func (a *App) Apply(def wire.AppApply, pinned wire.Config, id string, c Caller) 
 		if err := a.addVersion(pinned, c, "applied"); err != nil {
 			return err
 		}
-		a.Candidate.NeedsRelease = a.Release != nil && (a.Good == nil || !sameConfig(&a.Candidate.Version, a.Good))
+		a.Candidate.NeedsRelease = a.mustRelease() && (a.Good == nil || !sameConfig(&a.Candidate.Version, a.Good))
 	}
 	return nil
 }

@@ -20,6 +20,7 @@ type Run struct {
 	wire.AppRun
 	Allowed   bool      `json:"allowed,omitzero"`    // the hive may have been asked to start it
 	Cancel    string    `json:"cancel,omitzero"`     // why it must be stopped
+	Config    string    `json:"config,omitzero"`     // of a release: the [fingerprint] of its version
 	GivenUp   bool      `json:"given_up,omitzero"`   // a user has cancelled it, so nothing waits for it while it is unknown
 	UnknownAt time.Time `json:"unknown_at,omitzero"` // when its outcome became unknown
 	// The times of the first, and of a recent one, of the latest requests without a reply.
@@ -92,7 +93,7 @@ func (a *App) StartRun(request wire.AppRunStart, o Observation, c Caller) error 
 	if len(request.Command) == 0 && p.good.schedule != "" {
 		run.Kind = wire.RunSchedule
 	} else if len(request.Command) == 0 {
-		return wire.Invalid("command", "app %s has no good version with a schedule, so give a command: muster app run %[1]s -- COMMAND", o.Name)
+		return wire.Invalid("command", "give a command, as in muster app run %s -- ls; only an app whose good version has a schedule needs none", o.Name)
 	} else if err := checkCommand("command", request.Command); err != nil {
 		return err
 	}
@@ -132,8 +133,8 @@ func (p *pass) chooseHive(kind, only string) (best *Hive, why string) {
 	rank := func(h *Hive) int {
 		return slices.Index([]bool{h.Sync == fleet.InSync && h.Up && last != nil && last.Hive == h.Name, h.Sync == fleet.InSync && h.Up, true}, true)
 	}
-	if why = "no hive is selected"; only != "" {
-		why = fmt.Sprintf("%.64q is not one of the app's selected hives", only)
+	if why = p.describeNoHive(); only != "" {
+		why = fmt.Sprintf("%.64q lacks the app's labels, or is drained or held back", only)
 	}
 	for _, h := range slices.Backward(p.selected) {
 		if only != "" && h.Name != only {

@@ -195,10 +195,10 @@ func TestRelease_OfADeadHiveIsUnknownAndNotRepeated(t *testing.T) {
 	s.expectNow("a a", "failed: run 1 on h1 has an unknown outcome", 1)
 	s.hive("h1").silent = false
 	s.pass(time.Minute)
-	s.expectNow("a a", "failed: run 1 on h1 succeeded", 1)
+	s.expectNow("a a", "failed: Since then, run 1 on h1 succeeded", 1)
 	s.must(s.apply(withRelease("b")))
 	s.pass(time.Minute)
-	s.expectNow("b b", "healthy", 2)
+	s.expectNow("b b", "healthy", 1)
 }
 
 func scheduled(t *testing.T, version string) scene {
@@ -235,7 +235,7 @@ func TestSchedule_RunsDoNotOverlap(t *testing.T) {
 	s := scheduled(t, "a")
 	s.hang = true
 	s.pass(30 * time.Minute)
-	s.expectNow("a a", "degraded: run 2 was missed: since 2026-01-01T00:20:00Z, run 1 on h1 is still running. To end that run: muster app cancel web 1", 1)
+	s.expectNow("a a", "degraded: run 2 was missed: since 2026-01-01T00:20:00Z, run 1 on h1 is still running. To go on without that run: muster app cancel web 1", 1)
 	if err := s.startRun(wire.AppRunStart{}); err == nil {
 		t.Error("a user could start a second run")
 	}
@@ -306,13 +306,13 @@ func TestMaxHives(t *testing.T) {
 	s.expect("a offline -", "healthy")
 
 	s.must(s.apply(limited("db", 1)))
-	s.expect("a offline -", "degraded: muster hive drain h1")
+	s.expect("a offline -", "degraded: without its data: muster hive drain h1")
 	s.hive("h1").drained = true
 	s.expect("offline a -", "healthy") // h2 has had the agent
 	s.must(s.apply(limited("db", 2)))
 	s.expect("offline a a", "healthy")
 	s.must(s.apply(limited("db", 1)))
-	s.expect("offline a a", "degraded: remove the labels of the others")
+	s.expect("offline a a", "degraded: leave the labels only where the data is")
 }
 
 func TestDrain_DuringTheFirstRollout(t *testing.T) {

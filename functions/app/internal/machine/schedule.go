@@ -105,8 +105,10 @@ func (p *pass) scheduleFault() string {
 	case p.good.schedule == "":
 	case r != nil && r.State != wire.RunSucceeded:
 		advice := "To try again now: muster app run " + p.Name
-		if active != nil && (r.State == wire.RunMissed || active.State == wire.RunUnknown) {
-			advice = "To end that run: muster app cancel " + p.Name + " " + strconv.Itoa(active.Run)
+		if active != nil && (active.Run < r.Run || active.State == wire.RunUnknown) {
+			advice = "To go on without that run: muster app cancel " + p.Name + " " + strconv.Itoa(active.Run)
+		} else if active != nil {
+			advice = fmt.Sprintf("Run %d is under way", active.Run)
 		}
 		return r.describe() + ". " + advice
 	case p.Now.Sub(cmp.Or(p.NextTick, p.Now)) > maxLate:

@@ -22,9 +22,9 @@ type Slot struct {
 	LeftAt time.Time `json:"left_at,omitzero"`
 }
 
-// mayRun reports whether the hive runs the app, or is about to.
+// mayRun reports whether the hive runs the app, or is about to. After a restore, it may do so undeclared.
 func (p *pass) mayRun(h *Hive) bool {
-	return (h.Stamped || p.Select.Matches(h.Labels)) && (h.runs() || h.WasActive)
+	return (h.Stamped || h.Held || h.State == "" || p.Select.Matches(h.Labels)) && (h.runs() || h.WasActive)
 }
 
 // mayHaveMissedStop reports whether the hive has been given a version, and no report shows that it has
@@ -108,11 +108,11 @@ func (p *pass) describeSlots(heldBack int) (state, message string) {
 	running := 0
 	for _, slot := range p.slots {
 		switch h := p.hive(slot.Hive); {
-		case h != nil && h.runs() && p.isSelected(h):
+		case h != nil && (h.runs() && p.isSelected(h) || (h.Held || h.State == "") && h.WasActive):
 			running++
 		case heldBack == 0 || h != nil && (p.Select.Matches(h.Labels) && slot.LeftAt.IsZero() || h.LabelsUnreadable):
 		case h != nil && h.runs() && !p.mustStop(h):
-			return wire.AppDegraded, fmt.Sprintf("%s, which is no longer selected; to move the app, without its data: muster hive drain %s", p.describeLimit(), h.Name)
+			return wire.AppDegraded, fmt.Sprintf("%s, which is no longer selected; to start the app elsewhere, without its data: muster hive drain %s", p.describeLimit(), h.Name)
 		case h != nil && h.Sync == fleet.Silent && slot.LeftAt.IsZero():
 			return wire.AppDegraded, fmt.Sprintf("%s, which is silent and may still run it; once that host is off for good: muster declare remove %s --confirm %[2]s --force", p.describeLimit(), h.Name)
 		default:
@@ -120,7 +120,7 @@ func (p *pass) describeSlots(heldBack int) (state, message string) {
 		}
 	}
 	if running > p.MaxHives && p.MaxHives > 0 {
-		return wire.AppDegraded, p.describeLimit() + "; Muster does not choose which to stop, so remove the labels of the others"
+		return wire.AppDegraded, p.describeLimit() + "; Muster does not choose which to stop, so leave the labels only where the data is"
 	}
 	return state, message
 }

@@ -99,6 +99,8 @@ func (p *pass) describeHive(h *Hive) (state, detail string) {
 		return wire.AppHiveDrained, "muster hive drain " + h.Name + " --undo returns it"
 	case p.isHeldBack(h) && h.isOpen():
 		return wire.AppHiveHeldBack, p.describeLimit()
+	case h.Held && !h.WasActive && h.runs() && len(p.slots) > p.MaxHives:
+		return wire.AppHiveHeldBack, "a restore has declared it, but another hive runs the app"
 	case h.Unreadable:
 		return wire.AppHiveUnhealthy, "the hive's declaration cannot be read"
 	case h.State == wire.Destroyed:
@@ -124,7 +126,7 @@ func (p *pass) describeHive(h *Hive) (state, detail string) {
 	case h.Sync != fleet.InSync:
 		return p.outOfSyncState(h), cmp.Or(h.Error, "the hive has not applied its declaration")
 	case h.GoneAddress != "" && h.State == wire.Up:
-		return wire.AppHiveUnhealthy, h.GoneAddress + "; once the service has a backend: muster app restart " + p.Name
+		return wire.AppHiveUnhealthy, h.GoneAddress + ". To look the service up again: muster app restart " + p.Name
 	case h.State != wire.Up:
 		return wire.AppHiveDrifted, "set " + string(h.State) + " by hand"
 	case h.Edited:
@@ -208,10 +210,8 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 		return wire.AppFailed, p.describeFailedCatchUp()
 	case slotState != "" && (slotState == wire.AppDegraded || faults == ""):
 		return slotState, slotMessage
-	case len(p.selected) == 0 && counts[wire.AppHiveDrained] > 0:
-		return wire.AppWaiting, summarize(wire.AppHiveDrained, wire.AppHiveHeldBack)
 	case len(p.selected) == 0:
-		return wire.AppWaiting, "no hive has the labels " + p.Select.String()
+		return wire.AppWaiting, p.describeNoHive()
 	case p.awaitsRelease():
 		return p.describeRelease()
 	case c != nil && p.Rollout == nil && p.targets(false) == nil && counts[wire.AppHivePending] == 0 && !p.awaitsEntries():
@@ -236,6 +236,16 @@ func (p *pass) describeApp(counts map[string]int, byState map[string][]wire.AppA
 		message = strings.TrimSuffix("on "+p.selected[i].Name+": "+p.selected[i].Notice+"; "+message, "; ")
 	}
 	return wire.AppHealthy, message
+}
+
+// describeNoHive says why no hive is selected.
+func (p *pass) describeNoHive() string {
+	if i := slices.IndexFunc(p.Hives, func(h Hive) bool { return h.Drained && p.Select.Matches(h.Labels) }); i >= 0 {
+		return fmt.Sprintf("%s is drained; muster hive drain %[1]s --undo returns it", p.Hives[i].Name)
+	} else if slices.ContainsFunc(p.Hives, func(h Hive) bool { return p.isHeldBack(&h) }) {
+		return p.describeLimit()
+	}
+	return "no hive has the labels " + p.Select.String()
 }
 
 func (c *Candidate) describe() string {
