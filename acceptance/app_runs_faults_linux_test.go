@@ -100,9 +100,7 @@ func TestApps_RestoreKeepsTheLimit(t *testing.T) {
 	c.refused(4, "max_hives", accept...)
 	setLabel(t, c.nc, "h2", "role", "web")
 	c.must(append(move, "--prune")...)
-	waitApp(t, c.nc, "web", func(s *wire.AppStatus) bool {
-		return s.Hives == 1 && s.Versions[0].Hives <= 1 && s.Counts[wire.AppHiveHeldBack] == 0
-	})
+	waitHive(t, c.nc, "h1", func(s *wire.HiveStatus) bool { return s.Agents["web"].Wanted == wire.Offline })
 	c.must(accept...)
 	if waitApp(t, c.nc, "web", appIs(wire.AppHealthy, 1, 1)); c.pid("h1", "web") != 0 || c.pid("h2", "web") == 0 {
 		t.Error("the app runs on h1, or does not run on h2")

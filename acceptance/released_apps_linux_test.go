@@ -43,6 +43,18 @@ func TestReleased_AppAfterServerUpgrade(t *testing.T) {
 	if fileExists(f.old.path("h2/agents/slow")) {
 		t.Error("the old hive has started a config that it does not support")
 	}
+	// It would also keep a scheduled command running, and cannot execute a run.
+	job := webApp(`{"command":["true"]}`)
+	job.Schedule, job.Release = "every 1s", []string{"true"}
+	applyApp(t, f.nc, "job", job)
+	waitApp(t, f.nc, "job", func(s *wire.AppStatus) bool {
+		return s.Counts[wire.AppHiveUnsupported] == 1 && len(s.Runs) > 2 && s.Runs[1].State == wire.RunSucceeded
+	})
+	if reply := f.request("app.run.web", `{"command":["true"],"hive":"h2"}`); fileExists(f.old.path("h2/agents/job")) || !strings.Contains(reply.failure.Message, "h2 needs an upgrade") {
+		t.Errorf("the old hive has started a scheduled app, or a run on it gets %s", reply.raw)
+	}
+	f.request("app.remove.job", "").mustSucceed(t)
+	waitAppGone(t, f.nc, "job")
 	f.upgradeHive("h2")
 	waitApp(t, f.nc, "slow", appIs(wire.AppHealthy, 1, 2))
 	f.checkHealthy("web")
