@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -167,5 +168,30 @@ func TestHiveDrain(t *testing.T) {
 	waitApp(t, c.nc, "web", appIs(wire.AppHealthy, 1, 1))
 	if waitHive(t, c.nc, "h1", isInSync); c.pid("h1", "own") == 0 || c.pid("h1", "idle") != 0 {
 		t.Error("the undo has not restored the agents' states")
+	}
+}
+
+// --follow picks up a hive that joins, and each new run of a scheduled app.
+func TestApps_FollowLogs(t *testing.T) {
+	t.Parallel()
+	c := startAppCluster(t)
+	job := webApp(`{"command":["echo","dumped"]}`)
+	job.Schedule = "every 1s"
+	applyApp(t, c.nc, "job", job)
+	applyApp(t, c.nc, "web", webApp(`{"command":["sh","-c","echo serving; exec sleep 600"]}`))
+	waitApp(t, c.nc, "web", appIs(wire.AppHealthy, 1, 1))
+	web, runs := c.launch("app", "logs", "web", "-f", "--context", c.operator), c.launch("app", "logs", "job", "-f", "--context", c.operator)
+	natstest.Eventually(t, startLimit, "the first hive's line is shown", func() bool { return web.out.String() == "h1 | serving\n" })
+	h2 := c.startHive("h2", "--token", c.asAdmin("user", "add", "hive:h2", "--labels", "role=web"))
+	natstest.Eventually(t, clusterLimit, "the new lines are shown", func() bool {
+		return web.out.String() == "h1 | serving\nh2 | serving\n" && strings.Count(runs.out.String(), " | dumped\n") >= 4
+	})
+	if lines := strings.Split(runs.out.String(), "\n"); len(slices.Compact(slices.Sorted(slices.Values(lines)))) != len(lines) {
+		t.Errorf("a run is shown twice:\n%s", runs.out)
+	}
+	h2.signal(syscall.SIGKILL)
+	h2.waitExit(startLimit)
+	if p := c.run("app", "logs", "web", "--context", c.operator); p.exitCode != 5 || p.out.String() != "h1 | serving\n" || !strings.Contains(p.err.String(), "h2 | ") {
+		t.Errorf("with a dead hive: exit %d, %q, %s", p.exitCode, p.out, p.err)
 	}
 }

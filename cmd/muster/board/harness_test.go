@@ -85,6 +85,7 @@ func repliesWithText(text string) map[string]any {
 			Versions: []wire.AppVersion{{Version: 2, State: "new", By: text, Config: config}},
 			Agents:   []wire.AppAgent{{Hive: "h1", State: wire.AppHiveUnhealthy, Version: 2, Detail: text}},
 			Changes:  []wire.AppChange{{Time: time.Now(), By: text, Change: text}},
+			Runs:     []wire.AppRun{{Run: 1, Kind: wire.RunRelease, State: wire.RunFailed, Hive: "h1", Created: time.Now(), Detail: text}},
 		},
 		"rollout.list": wire.Rollouts{Rollouts: []wire.RolloutLine{{Rollout: "web-2", State: wire.RolloutStage(text), Done: 1, Hives: 3}}},
 		"rollout.status.web-2": wire.RolloutStatus{

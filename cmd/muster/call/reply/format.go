@@ -68,7 +68,7 @@ func (n node) tone() screen.Tone {
 // stateTones gives the tone of a state by a word in its name. For example, "in_progress" matches
 // "progress".
 var stateTones = map[string]screen.Tone{
-	"failed": screen.Bad, "invalid": screen.Bad, "halted": screen.Bad, "stale": screen.Bad, "unresolved": screen.Bad,
+	"failed": screen.Bad, "invalid": screen.Bad, "halted": screen.Bad, "stale": screen.Bad, "unresolved": screen.Bad, "missed": screen.Bad,
 	// "returning" and "returned" mean rolling back and rolled back.
 	"awaiting": screen.Warn, "progress": screen.Warn, "returning": screen.Warn, "returned": screen.Warn,
 	"fresh": screen.Good, "completed": screen.Good, "initialized": screen.Good, "done": screen.Good,

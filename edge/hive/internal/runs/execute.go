@@ -210,8 +210,8 @@ func (rs *Runs) end(r *run, outcome wire.RunReply) {
 	if err := r.save(s); err != nil { // the next hive process finds the exit code
 		rs.Log.Warn("cannot record the end of a run", "app", r.app, "run", r.ID, "cause", err)
 	}
-	rs.update(func() { r.state = s })
 	rs.cleanUp(r)
+	rs.update(func() { r.state = s })
 }
 
 // cleanUp deletes the files and secrets of a run that has no processes.

@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -16,7 +17,7 @@ func appHiveGrade(state string) spec.Grade {
 	switch state {
 	case wire.AppHiveHealthy:
 		return spec.Healthy
-	case wire.AppHivePending, wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed:
+	case wire.AppHivePending, wire.AppHiveUnselected, wire.AppHiveDrifted, wire.AppHiveDestroyed, wire.AppHiveHeldBack, wire.AppHiveDrained:
 		return spec.InProgress
 	}
 	return spec.Faulty
@@ -71,7 +72,10 @@ func loadApp(ctx context.Context, src Source, r Route) (Page, error) {
 	if len(status.Failures) > 0 {
 		p.Sections = append(p.Sections, problemHives("failures", status.Failures))
 	}
-	p.Sections = append(p.Sections, appHives(status), appVersions(status), appChanges(status))
+	if p.Sections = append(p.Sections, appHives(status)); len(status.Runs) > 0 {
+		p.Sections = append(p.Sections, appRuns(status))
+	}
+	p.Sections = append(p.Sections, appVersions(status), appChanges(status))
 	return p, nil
 }
 
@@ -123,6 +127,16 @@ func appVersions(status wire.AppStatus) Section {
 	for _, v := range status.Versions {
 		s.addRow(version(v.Version), badge(v.State, versionGrade(v.State, status.Down)), number(v.Hives), ago(v.Created), author(v.By),
 			config(fmt.Sprintf("config-v%d", v.Version), v.Config))
+	}
+	return s
+}
+
+// appRuns leaves out the commands, because the board has no login.
+func appRuns(status wire.AppStatus) Section {
+	grades := map[string]spec.Grade{wire.RunSucceeded: spec.Healthy, wire.RunPending: spec.InProgress, wire.RunRunning: spec.InProgress}
+	s := Section{Title: "recent runs", Columns: []string{"run", "kind", "state", "hive", "when", "detail"}}
+	for _, r := range status.Runs {
+		s.addRow(number(r.Run), text(r.Kind), badge(r.State, cmp.Or(grades[r.State], spec.Faulty)), text(r.Hive), ago(r.Created), lines(r.Detail))
 	}
 	return s
 }
