@@ -171,6 +171,24 @@ func TestHiveDrain(t *testing.T) {
 	}
 }
 
+func TestApps_RunWaitsForAScheduledRun(t *testing.T) {
+	t.Parallel()
+	c := startAppCluster(t)
+	job := webApp(`{"command":["sh","-c","echo start >>log; until test -e go; do sleep 0.05; done; echo end >>log"]}`)
+	job.Schedule = "0 0 29 2 *"
+	applyApp(t, c.nc, "web", job)
+	waitApp(t, c.nc, "web", appIs(wire.AppHealthy, 1, 1))
+	first := c.appRun()
+	c.waitFile("h1/agents/web/log", "start\n")
+	second := c.appRun()
+	natstest.Eventually(t, startLimit, "the second waits", func() bool { return strings.Contains(second.err.String(), "waiting for run 1") })
+	c.writeFile("h1/agents/web/go", "")
+	if first.waitExit(clusterLimit) != 0 || second.waitExit(clusterLimit) != 0 {
+		t.Errorf("the runs failed: %s%s", first.err, second.err)
+	}
+	c.waitFile("h1/agents/web/log", "start\nend\nstart\nend\n")
+}
+
 // --follow picks up a hive that joins, and each new run of a scheduled app.
 func TestApps_FollowLogs(t *testing.T) {
 	t.Parallel()

@@ -66,6 +66,24 @@ func (a app) find(ctx context.Context, number int) (wire.AppRun, error) {
 	return wire.AppRun{}, err
 }
 
+// start requests a run. If that would overlap a scheduled run, it first waits once for that to end.
+func (a app) start(ctx context.Context, request wire.AppRunStart) (started wire.AppRunChanged, err error) {
+	for hasWaited := false; ; hasWaited = true {
+		// An interrupt must not lose the number of a run that was accepted.
+		if err = a.client.Request(context.WithoutCancel(ctx), wire.Subject(wire.App, "run", a.name), request, &started); hasWaited || !caller.HasCode(err, wire.AppState) {
+			return started, err
+		}
+		other, isBlocked := a.client.ErrorBody(err).Details["run"].(float64)
+		if !isBlocked {
+			return started, err
+		}
+		fmt.Fprintf(a.std.Err, "muster: waiting for run %d to end\n", int(other))
+		if _, err := a.follow(ctx, int(other), nil); err != nil {
+			return started, err
+		}
+	}
+}
+
 func (a app) cancel(ctx context.Context, number int) error {
 	return a.client.Request(ctx, wire.Subject(wire.App, "cancel", a.name), wire.AppRunCancel{Run: number}, &wire.AppRunChanged{})
 }
@@ -136,9 +154,8 @@ func (Run) Help() string {
 // Run starts the run, and follows it.
 func (c *Run) Run(ctx context.Context, std cli.Streams) error {
 	return withApp(c.Flags, c.App, std, func(a app) error {
-		var started wire.AppRunChanged
-		// An interrupt must not lose the number of a run that was accepted.
-		if err := a.client.Request(context.WithoutCancel(ctx), wire.Subject(wire.App, "run", c.App), wire.AppRunStart{Command: c.Command, Hive: c.Hive}, &started); err != nil {
+		started, err := a.start(ctx, wire.AppRunStart{Command: c.Command, Hive: c.Hive})
+		if err != nil {
 			return err
 		}
 		out := &stream{}

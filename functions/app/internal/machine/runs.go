@@ -102,7 +102,7 @@ func (a *App) StartRun(request wire.AppRunStart, o Observation, c Caller) error 
 	case a.Paused:
 		return wire.Errorf(wire.AppState, "app %s was restored from a backup; first apply its newest files, or run muster app resume %[1]s", o.Name)
 	case run.Kind == wire.RunSchedule && len(active) > 0:
-		return wire.Errorf(wire.AppState, "%s; wait for it, or run muster app cancel %s %d", active[0].describe(), o.Name, active[0].Run)
+		return wire.Errorf(wire.AppState, "%s; wait for it, or run muster app cancel %s %d", active[0].describe(), o.Name, active[0].Run).With("run", active[0].Run)
 	case len(active) >= keptRuns:
 		return wire.Errorf(wire.AppState, "app %s has %d runs that have not ended; see muster app status %[1]s, and end one with muster app cancel", o.Name, len(active))
 	}
