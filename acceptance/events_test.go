@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"context"
 	"fmt"
 	"strconv"
 	"sync"
@@ -39,10 +40,16 @@ func watchEvents(t testing.TB, url string) *eventWatcher {
 		t: t, seen: map[[2]string]bool{}, last: map[string]string{}, lastEvent: map[string]jetstream.Msg{},
 		count: map[string]int{}, changes: map[string]int{}, repeated: map[string]int{},
 	}
-	c, err := js.OrderedConsumer(testContext(t), "MUSTER_EVENTS", jetstream.OrderedConsumerConfig{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	// A cluster can drop a request for a consumer of a stream that it has just created.
+	var c jetstream.Consumer
+	natstest.Eventually(t, time.Minute, "a consumer of the events exists", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		if c, err = js.OrderedConsumer(ctx, "MUSTER_EVENTS", jetstream.OrderedConsumerConfig{}); err != nil {
+			t.Log("create a consumer of the events:", err)
+		}
+		return err == nil
+	})
 	run, err := c.Consume(e.onEvent)
 	if err != nil {
 		t.Fatal(err)
