@@ -5,7 +5,6 @@ version: "2"
 run:
   modules-download-mode: readonly
   allow-parallel-runners: true
-  build-tags: [faults, releases, long, packages, shells, clients]
 
 issues:
   # Show every finding, not a sample.
@@ -72,6 +71,8 @@ linters:
           msg: "[pure] pure files take randomness as an argument: use the WithRand form"
         - pattern: ^uuid\.New|^nuid\.
           msg: "[pure] pure files take ids as arguments"
+        - pattern: ^rapid\.Check$
+          msg: "use property.Check, which has a fixed seed"
 
     nolintlint:
       require-explanation: true

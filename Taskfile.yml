@@ -13,33 +13,30 @@ tasks:
       - go run ./cmd/muster up {{.CLI_ARGS}}
 
   test:
-    desc: "Run the default tests"
+    desc: "Run the quick tests"
     cmds:
       - go test {{.CLI_ARGS | default "./..."}}
 
-  test:faults:
-    desc: "Run the real-time fault suites: clusters, frozen processes, random faults"
+  test:slow:
+    desc: "Run the quick and the slow tests, with the programs that they need"
     cmds:
-      - .ci/faults {{.CLI_ARGS}}
+      - .ci/run test {{.CLI_ARGS}}
 
   test:race:
-    desc: "Run the default tests with the race detector, in random order (needs a C compiler)"
+    desc: "Run the quick and the slow tests with the race detector, in random order (needs a C compiler)"
     env:
       CGO_ENABLED: "1"
+      TEST_TIER: slow
     cmds:
-      - go test -race -shuffle=on {{.CLI_ARGS | default "./..."}}
+      - go test -race -shuffle=on -timeout 2h {{.CLI_ARGS | default "./..."}}
 
   test:three:
     desc: "Run the suites of the store, the functions and the product on three NATS servers instead of one"
     env:
       NATSTEST_SERVERS: "3"
+      TEST_TIER: slow
     cmds:
-      - go test -count=1 -timeout 30m {{.CLI_ARGS | default "./functions/... ./runtime/... ./acceptance/..."}}
-
-  test:clients:
-    desc: "Run HAProxy, nginx and unbound with the recipes in docs/services.md (downloads them on Debian)"
-    cmds:
-      - .ci/clients {{.CLI_ARGS}}
+      - go test -count=1 -timeout 2h {{.CLI_ARGS | default "./functions/... ./runtime/... ./acceptance/..."}}
 
   soak:
     desc: "Inject faults into three servers and two replicas for SOAK (default 1h), as in: task soak SOAK=10m"
@@ -47,8 +44,9 @@ tasks:
       SOAK: '{{.SOAK | default "1h"}}'
     env:
       SOAK: '{{.SOAK}}'
+      TEST_TIER: slow
     cmds:
-      - go test -tags faults -count=1 -timeout 0 -v -run '^TestClusterFaults$' {{.CLI_ARGS}} ./acceptance
+      - go test -count=1 -timeout 0 -v -run '^TestClusterFaults$' {{.CLI_ARGS}} ./acceptance
 
   soak:order:
     desc: "Inject faults into the whole product in random order for SOAK (default 1h); RAPID_SEED sets the order"
@@ -56,8 +54,9 @@ tasks:
       SOAK: '{{.SOAK | default "1h"}}'
     env:
       SOAK: '{{.SOAK}}'
+      TEST_TIER: slow
     cmds:
-      - go test -tags faults -count=1 -timeout 0 -v -run '^TestRandomFaults$' {{.CLI_ARGS}} ./acceptance
+      - go test -count=1 -timeout 0 -v -run '^TestRandomFaults$' {{.CLI_ARGS}} ./acceptance
 
   soak:observer:
     desc: "Make good and bad changes to a real agent for SOAK (default 1h), and compare status with what runs; RAPID_SEED sets the order"
@@ -65,8 +64,9 @@ tasks:
       SOAK: '{{.SOAK | default "1h"}}'
     env:
       SOAK: '{{.SOAK}}'
+      TEST_TIER: slow
     cmds:
-      - go test -tags faults -count=1 -timeout 0 -v -run '^TestObserver_RandomChanges$' {{.CLI_ARGS}} ./acceptance
+      - go test -count=1 -timeout 0 -v -run '^TestObserver_RandomChanges$' {{.CLI_ARGS}} ./acceptance
 
   soak:incidents:
     desc: "Take real apps through faults, rollbacks and restores for SOAK (default 20m), and judge Muster from outside; RAPID_SEED sets the order"
@@ -74,13 +74,14 @@ tasks:
       SOAK: '{{.SOAK | default "20m"}}'
     env:
       SOAK: '{{.SOAK}}'
+      TEST_TIER: slow
     cmds:
-      - go test -tags faults -count=1 -timeout 0 -v -run '^TestObserver_RandomIncidents$' {{.CLI_ARGS}} ./acceptance
+      - go test -count=1 -timeout 0 -v -run '^TestObserver_RandomIncidents$' {{.CLI_ARGS}} ./acceptance
 
   lint:
     desc: "Check formatting, imports and the other rules of .golangci.yml"
     cmds:
-      - .ci/lint
+      - .ci/run format lint
 
   bench:
     desc: "Run the Go benchmarks; for a running fleet see: go run ./cmd/muster bench --help"
@@ -112,9 +113,9 @@ tasks:
       - go run ./deploy/pack {{.CLI_ARGS}}
 
   ci:
-    desc: "Run every CI check"
+    desc: "Run every CI check; steps after --, as in: task ci -- full"
     cmds:
-      - .ci/run
+      - .ci/run {{.CLI_ARGS}}
 
   vuln:
     desc: "Check for calls to functions with known vulnerabilities (needs the Go vulnerability database)"

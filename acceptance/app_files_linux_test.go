@@ -6,12 +6,14 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // An agent that writes to its files and secrets gets the stored ones at each start, and what a failed
 // version leaves behind does not prevent the rollback.
 func TestApps_AgentDamagesItsDirectory(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	setSecret(t, c.nc, "db", "hunter22")

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -103,6 +104,7 @@ func waitConverged(t testing.TB, js jetstream.JetStream) {
 }
 
 func TestApps_ApplyRefusesMistakes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	setSecret(t, c.nc, "db", "hunter22")
@@ -149,6 +151,7 @@ func TestApps_ApplyRefusesMistakes(t *testing.T) {
 
 // A hook may give "files" and "secret" its own meaning, and an app that needs them skips its hive.
 func TestApps_HookHive(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	launch(t, "hive", "--name", "h2", "--store", c.path("h2"), "--on-change", "true", "--token", c.asAdmin("user", "add", "hive:h2"))
@@ -178,6 +181,7 @@ func (c *appCluster) chunkSubject(digest string, index int) string {
 }
 
 func TestApps_FailedDownloadKeepsTheOldVersion(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	setSecret(t, c.nc, "db", "hunter22")
@@ -220,6 +224,7 @@ func TestApps_FailedDownloadKeepsTheOldVersion(t *testing.T) {
 }
 
 func TestApps_SecretsLogsAndRestart(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	version := setSecret(t, c.nc, "db", "hunter22\n")

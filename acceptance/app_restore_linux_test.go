@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -25,6 +26,7 @@ func (c *appCluster) restoreBackup() {
 // A backup holds apps, files and secrets. After a restore the app is paused. Applying its newest file again
 // downgrades no hive.
 func TestApps_Restore(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	setSecret(t, c.nc, "db", "hunter22")
@@ -70,6 +72,7 @@ func TestApps_Restore(t *testing.T) {
 
 // The backup has a declaration of h2, and none of h1. Applying the app again stops neither instance.
 func TestApps_RestoreOfABackupWithoutTheApp(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	c.startHive("h2", "--token", c.asAdmin("user", "add", "hive:h2"))
@@ -94,6 +97,7 @@ func TestApps_RestoreOfABackupWithoutTheApp(t *testing.T) {
 
 // Restarting the app would take its hives back to the backup's version.
 func TestApps_SecretSetAfterRestoreAdvisesNoRestart(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	setSecret(t, c.nc, "db", "hunter22")

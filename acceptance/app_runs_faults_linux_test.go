@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -10,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -17,6 +16,7 @@ import (
 // An agent waits for its first address, keeps the last known one through an outage and a reboot, and is
 // reported while it holds one that is gone.
 func TestApps_AddressOfAService(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	applyApp(t, c.nc, "web", webApp(`{"command":["sh","-c","echo $DB $(cat port) >>starts; echo $$ >pid; exec sleep 600"],`+
@@ -44,6 +44,7 @@ func TestApps_AddressOfAService(t *testing.T) {
 }
 
 func TestApps_HostDiesDuringARelease(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	hives := map[string]*program{"h1": c.hive, "h2": c.startHive("h2", "--token", c.asAdmin("user", "add", "hive:h2", "--labels", "role=web"))}
@@ -79,6 +80,7 @@ rollout: {healthy_for: 100ms}
 
 // The app has moved since the backup. Following the advice after the restore must not start a second copy.
 func TestApps_RestoreKeepsTheLimit(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	c.startHive("h2", "--token", c.asAdmin("user", "add", "hive:h2", "--labels", "role=spare"))

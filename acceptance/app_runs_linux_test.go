@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -24,6 +25,7 @@ func (c *appCluster) appRun(command ...string) *program {
 }
 
 func TestApps_ReleaseAndRun(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	setSecret(t, c.nc, "db", "hunter22")
@@ -96,6 +98,7 @@ rollout: {healthy_for: 100ms, deadline: 2m}
 
 // A hive gets the files and secrets of a version that it does not run only while it runs the release.
 func TestApps_OnlyTheReleasesHiveMayFetch(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	fetch := ".db." + setSecret(t, c.nc, "db", "hunter22")
@@ -112,6 +115,7 @@ func TestApps_OnlyTheReleasesHiveMayFetch(t *testing.T) {
 }
 
 func TestApps_BadStackIsRefused(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	if err := os.MkdirAll(c.path("venv"), 0o700); err != nil || os.Symlink("/usr/bin/env", c.path("venv/env")) != nil || os.Mkdir(c.path("src"), 0o700) != nil {
@@ -147,6 +151,7 @@ func TestApps_BadStackIsRefused(t *testing.T) {
 
 // A drain also covers the agents of hives' documents, which apply then leaves offline.
 func TestHiveDrain(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	file := c.writeFile("fleet.yaml", `{app: web, select: {role: web}, config: `+pidWriter+`, rollout: {healthy_for: 100ms}}
@@ -172,6 +177,7 @@ func TestHiveDrain(t *testing.T) {
 }
 
 func TestApps_RunWaitsForAScheduledRun(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	job := webApp(`{"command":["sh","-c","echo start >>log; until test -e go; do sleep 0.05; done; echo end >>log"]}`)
@@ -191,6 +197,7 @@ func TestApps_RunWaitsForAScheduledRun(t *testing.T) {
 
 // --follow picks up a hive that joins, and each new run of a scheduled app.
 func TestApps_FollowLogs(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	job := webApp(`{"command":["echo","dumped"]}`)

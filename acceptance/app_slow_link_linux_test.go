@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -12,6 +10,7 @@ import (
 
 	"muster/client"
 	"muster/internal/testing/slownet"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -50,6 +49,7 @@ func (c slowCluster) checkUndisturbed(hive *program) {
 }
 
 func TestSlowLink_HiveDownloads(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startSlowCluster(t, 0.5)
 	hive := c.startHive(`{"command":["sleep","600"],"service":{"name":"web","address":"127.0.0.1:8080"}}`)
@@ -80,6 +80,7 @@ func TestSlowLink_HiveDownloads(t *testing.T) {
 
 // The largest reply is sent about once, over the hive's link and over the operator's.
 func TestSlowLink_Logs(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startSlowCluster(t, 1)
 	hive := c.startHive(`{"command":["sh","-c","seq -f %0999g 200; touch done; exec sleep 600"]}`)
@@ -96,6 +97,7 @@ func TestSlowLink_Logs(t *testing.T) {
 }
 
 func TestSlowLink_Backup(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startSlowCluster(t, 2)
 	data := randomBytes(6 * wire.FileChunk)
@@ -112,6 +114,7 @@ func TestSlowLink_Backup(t *testing.T) {
 }
 
 func TestSlowLink_Apply(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startSlowCluster(t, 0.5)
 	data := randomBytes(wire.FileChunk + 100_000)

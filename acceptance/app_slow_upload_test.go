@@ -13,6 +13,7 @@ import (
 
 	"muster/client"
 	"muster/internal/testing/slownet"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -25,6 +26,7 @@ func randomBytes(n int) []byte {
 
 // An upload resends little data, even if one chunk takes longer than the server's ping timeout.
 func TestSlowLink_Upload(t *testing.T) {
+	tier.Slow(t)
 	for _, mbits := range []float64{10, 2, 0.5} {
 		t.Run(fmt.Sprint(mbits), func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {

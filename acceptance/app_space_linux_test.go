@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -7,10 +5,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"muster/internal/testing/tier"
 )
 
 // Files may use 8 MB of this store. That holds the five kept releases of 1.2 MB and a new one.
 func TestApps_ReleasesInASmallStore(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	c.startAll("--max-file-store", "20MB")

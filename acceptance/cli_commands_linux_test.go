@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/muster/cli/clitest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -126,6 +127,7 @@ func startServerAndReplica(t *testing.T) (url string) {
 }
 
 func TestCommands_ManualPageAndPrompts(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url := startServerAndReplica(t)
 	at := func(command string) *terminalSession { return startTerminalSession(t, url, 100, command) }
@@ -149,6 +151,7 @@ func TestCommands_ManualPageAndPrompts(t *testing.T) {
 }
 
 func TestCommands_AThousandHives(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url := startServerAndReplica(t)
 	const all = "seq -f hive-in-the-east-%04g 1001 | muster declare "

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -8,12 +6,14 @@ import (
 	"testing"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
 // Commands without --id outlast a frozen node, and each makes its change once. Each node is frozen in
 // turn, because any of them may be the preferred writer or lead a stream.
 func TestCommands_FrozenNode(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 3)
 	operator := c.login("operator:alice")

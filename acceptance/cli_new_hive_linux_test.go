@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -9,6 +7,7 @@ import (
 	"time"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -26,6 +25,7 @@ rollout: {healthy_for: 1s, deadline: 2m}
 // apply and watch app wait for an app that is starting on a hive which apply has just labelled, and
 // fail only after the app's deadline.
 func TestCommands_AppStartsOnANewHive(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	for _, hive := range []string{"h2", "h3"} {

@@ -5,11 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 func TestSecretPrompt_ReadsAllOfAPaste(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url := startServerAndReplica(t)
 	nc := natstest.Connect(t, url)

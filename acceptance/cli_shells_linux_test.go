@@ -1,11 +1,14 @@
-//go:build shells
-
 package acceptance
 
-import "testing"
+import (
+	"testing"
+
+	"muster/internal/testing/tier"
+)
 
 // TestShells presses Tab in each shell, and runs the completed command.
 func TestShells(t *testing.T) {
+	tier.Needs(t, "bash", "zsh", "fish")
 	t.Parallel()
 	url := startServerAndReplica(t)
 	startTerminalSession(t, url, 200, "muster declare create east-1 webshop --state up && muster join start rack-7 -f docs/rack.json && muster resolve define mailer --leases").waitExitCode(0)
@@ -29,6 +32,7 @@ func TestShells(t *testing.T) {
 }
 
 func TestShells_ManualPage(t *testing.T) {
+	tier.Needs(t, "mandoc")
 	t.Parallel()
 	// It has no date, so that a version's page is always the same.
 	if problems := startTerminalSession(t, "", 200, "muster man | mandoc -T lint -W warning | grep -v 'missing date'").wait(); problems != "" {

@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 // Each function runs alone and with its own NATS user, so that declare has the fewest permissions.
 func TestStatus_AFunctionWithRecordsNeedsAReplica(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		roles := []string{"operator", "reader", "admin"}
 		for _, name := range builtin.Names() {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -80,6 +81,7 @@ func waitHiveInSync(t *testing.T, url, hive, st string) {
 
 // A hive process runs its hook for each change, and keeps running without its server.
 func TestHiveProcess(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	r := startReplica(t, s.URL(), "declare")

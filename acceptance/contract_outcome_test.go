@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -89,6 +90,7 @@ func (c changeRequest) outcome(t *testing.T, nc *nats.Conn, headers ...string) s
 }
 
 func TestOutcome_OfEveryChange(t *testing.T) {
+	tier.Slow(t)
 	t.Run("a refusal or an outage applies nothing", func(t *testing.T) {
 		natstest.FakeTime(t, func(t *testing.T) {
 			s := natstest.Start(t)

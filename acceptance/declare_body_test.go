@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -60,6 +61,7 @@ func wrongTypes(right string) []string {
 }
 
 func TestGarbageToEveryEndpointIsRefused(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		p := serveProcess(t, s.URL(), "declare")

@@ -1,15 +1,15 @@
-//go:build faults
-
 package acceptance
 
 import (
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // Requests may fail while the bucket's leader changes, but no view may be stale.
 func TestReadAfterWriteWhileLeadersChange(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	a, b := startReplicaPair(t, c.Node(0).URL(), c.Node(1).URL())
@@ -19,6 +19,7 @@ func TestReadAfterWriteWhileLeadersChange(t *testing.T) {
 // While the bucket's leader changes, requests may fail with an unknown outcome. Each is retried
 // with its id until the outcome is known, and counts as one operation that spans all attempts.
 func TestLinearizableWhileLeadersChange(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	a, b := startReplicaPair(t, c.Node(0).URL(), c.Node(1).URL())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -140,6 +141,7 @@ func TestLargeBodiesAndRecordsAreRefused(t *testing.T) {
 }
 
 func TestPagesFitASmallServer(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t, natstest.MaxPayload(smallMaxPayload))
 		startReplica(t, s.URL(), "declare")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -160,6 +161,7 @@ func (l *streamSnapshot) restore(streams ...string) {
 // The server restarts without the last seconds of some streams. Each later change is exactly one
 // event.
 func TestEventsAfterLostSeconds(t *testing.T) {
+	tier.Slow(t)
 	const bucket = "KV_muster_wanted"
 	for name, c := range map[string]struct {
 		lost    []string

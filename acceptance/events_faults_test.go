@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -14,12 +12,14 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 // Every revision of a hot key is an event, whatever happens to the leader of the events stream.
 func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	a, b := startReplicaPair(t, c.Node(0).URL(), c.Node(1).URL())
@@ -74,6 +74,7 @@ func TestEventsUnderAHotKeyOnThreeNodes(t *testing.T) {
 // The server that leads both the declarations and the events is killed. NATS alone would resume the
 // events after half a minute. The replicas detect the stall and ask for another leader.
 func TestEventsGoOnWhenTheirServerIsKilled(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	servers := startServers(t, 3)
 	url := joinURLs(servers)

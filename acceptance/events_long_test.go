@@ -1,5 +1,3 @@
-//go:build long
-
 package acceptance
 
 import (
@@ -9,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -16,6 +15,7 @@ import (
 // The leader of the events stream steps down while it copies, and is elected again before its successor has
 // copied anything. Within a minute of that, nats-server 2.15 loses some revisions if they have a Nats-Msg-Id.
 func TestEventsSurviveTheReturnOfTheirLeader(t *testing.T) {
+	tier.Full(t)
 	const writers = 64
 	c := natstest.StartCluster(t, 3)
 	a, _ := startReplicaPair(t, c.Node(0).URL(), c.Node(1).URL())

@@ -11,11 +11,13 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // The board works with a replica's own user.
 func TestBoard_PagesRunOnGeneratedPermissions(t *testing.T) {
+	tier.Slow(t)
 	forEachFormat(t, func(t *testing.T, format string) {
 		s := startAuthServer(t, format, "", "function:all", "operator")
 		p := launch(t, s.argsAs("function.all", "serve", "--http", "127.0.0.1:0", "--board", "127.0.0.1:0")...)

@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/muster/glance"
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -167,6 +168,7 @@ func TestStatus_OfABrokenFleet(t *testing.T) {
 }
 
 func TestStatus_AcrossAccounts(t *testing.T) {
+	tier.Slow(t)
 	for _, format := range []string{"conf", "jwt"} {
 		t.Run(format, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -187,6 +189,7 @@ func TestStatus_AcrossAccounts(t *testing.T) {
 // TestStatus_Document runs the commands of docs/status.md and compares their output, except for
 // ages and the build.
 func TestStatus_Document(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir(), "--sleds", "0")
 	url, _ := up.waitReady()

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -32,7 +30,7 @@ func buildCounter(b *testing.B) string {
 	if out, err := create.CombinedOutput(); err != nil {
 		b.Fatalf("%v: %s", err, out)
 	}
-	return buildProgram(b, filepath.Join(create.Dir, "counter"))
+	return target{pkg: "functions/counter", dir: filepath.Join(create.Dir, "counter"), flags: []string{"-trimpath"}}.build(b)
 }
 
 // startUnsynced starts a nats-server process that does not sync its writes, so that the functions'

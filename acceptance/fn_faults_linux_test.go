@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -13,10 +11,12 @@ import (
 
 	"muster/client"
 	"muster/internal/testing/banktest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 func TestFunctions_TransfersAreExactWhileReplicasAndServersDie(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	binary, c := buildProgram(t, "../internal/testing/bank"), startServerCluster(t, 3)
 	operator := c.login("operator")
@@ -56,6 +56,7 @@ func TestFunctions_TransfersAreExactWhileReplicasAndServersDie(t *testing.T) {
 }
 
 func TestFunctions_BackupHoldsRecordsTimersAndUsers(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	binary, port := buildProgram(t, "../internal/testing/bank"), nodePorts(t)
 	old := newServerCluster(t, 1, port)
@@ -98,6 +99,7 @@ func TestFunctions_BackupHoldsRecordsTimersAndUsers(t *testing.T) {
 }
 
 func TestFunctions_GrantsChangeWithoutARestart(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	binary, c := buildProgram(t, "../examples/ipam"), startServerCluster(t, 3)
 	p := newProgram(t)

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -11,7 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,6 +20,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -82,12 +80,12 @@ func leaders(t *testing.T, admin *nats.Conn) map[string]string {
 }
 
 func TestHosted_DeploymentsAndRogueGuestsLoseNoRequest(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	rogue := t.TempDir() + "/rogue.wasm"
-	build := exec.Command("go", "build", "-o", rogue, "./testdata/rogue")
-	build.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+	module := target{pkg: "muster/acceptance/testdata/rogue", env: []string{"GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0"}}
+	if err := module.buildTo(rogue); err != nil {
+		t.Fatal(err)
 	}
 	c := startServerCluster(t, 3)
 	operator := c.login("operator")
@@ -250,6 +248,7 @@ func checkFetches(c *serverCluster, nc *nats.Conn, operator string) {
 }
 
 func TestHosted_TheSagaOutlivesItsNodes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const orders = 200
 	api := &shopAPI{random: rand.New(rand.NewPCG(1, 1)), statuses: map[string]int{}, steps: map[string]string{}}
@@ -317,6 +316,7 @@ func TestHosted_TheSagaOutlivesItsNodes(t *testing.T) {
 }
 
 func TestHosted_TheGoScaffoldRunsUnchanged(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	url, _ := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", c.path("up"), "--hives", "0", "--sleds", "0").waitReady()

@@ -16,11 +16,13 @@ import (
 	cloudevents "github.com/cloudevents/sdk-go/v2"
 	cehttp "github.com/cloudevents/sdk-go/v2/protocol/http"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // TestHTTP runs the examples limiter and webhook behind an ingress.
 func TestHTTP(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	limiter, webhook := buildProgram(t, "../examples/limiter"), buildProgram(t, "../examples/webhook")
 	for name, test := range map[string]func(t *testing.T){

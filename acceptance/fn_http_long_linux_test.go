@@ -1,5 +1,3 @@
-//go:build long
-
 package acceptance
 
 import (
@@ -8,10 +6,12 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 func TestIngress_TokensWorkOnEveryNodeAndSurviveARestore(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	binary, c := buildProgram(t, "../examples/webhook"), newServerCluster(t, 3, nodePorts(t))
 	for i := range c.nodes {

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -9,7 +7,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,6 +18,7 @@ import (
 
 	"muster/client"
 	"muster/internal/parallel"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -87,6 +85,7 @@ func placeOrders(ctx context.Context, nc *nats.Conn, from, to int) error {
 }
 
 func TestExamples_EachOrderIsChargedOnceOrRefunded(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const orders, batch = 1000, 250
 	api := &shopAPI{random: rand.New(rand.NewPCG(1, 1)), statuses: map[string]int{}, steps: map[string]string{}}
@@ -155,17 +154,15 @@ func (a *shopAPI) checkOrders(c *serverCluster, reader, operator string, orders 
 
 // The example's own test covers nights, in fake time. Here its schedule is shortened.
 func TestExamples_ExportRunsOnItsSchedule(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
-	build := exec.Command("go", append(append([]string{"build", "-ldflags=-s -w -X 'main.when=every 1s'", "-o", c.path("export")}, buildFlags...), "../examples/export")...)
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, out)
-	}
+	export := target{pkg: "muster/examples/export", flags: append([]string{"-ldflags=-X 'main.when=every 1s'"}, buildFlags...)}.build(t)
 	if err := os.WriteFile(c.path("export.sh"), []byte("#!/bin/sh\necho >>runs\ntest ! -e broken\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	user, reader := c.login("function:export"), c.login("reader")
-	startFunction(t, "/usr/bin/env", "-C", c.dir, c.path("export"), "--context", user)
+	startFunction(t, "/usr/bin/env", "-C", c.dir, export, "--context", user)
 	lastSuccess := func() string {
 		out, _ := runQuietly("export", "view", "nightly", "-o", "json", "--context", reader)
 		_, record, _ := strings.Cut(out, `"record"`)

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -15,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/parallel"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -47,6 +46,7 @@ func (c *serverCluster) awaitPushes(admin *nats.Conn, want int) {
 }
 
 func TestSources_GrantsRolesAndBackups(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	binary, c := buildProgram(t, "testdata/pushes"), newServerCluster(t, 1, nodePorts(t))
 	c.start(0).waitReady()
@@ -101,6 +101,7 @@ func TestSources_GrantsRolesAndBackups(t *testing.T) {
 }
 
 func TestSources_MessagesCountOnceWhileReplicasAndANodeDie(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	binary, c := buildProgram(t, "testdata/pushes"), startServerCluster(t, 3)
 	user := c.loginWithSubjects("function:pushes", "git.push.*")

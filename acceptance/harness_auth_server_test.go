@@ -19,10 +19,14 @@ type authServer struct {
 	t       *testing.T
 	dir     string            // output of `muster perms`: server config and credentials
 	cluster *natstest.Cluster // nil for a single server
+	oldURL  string            // of an older nats-server that runs instead of Node; "" for none
 }
 
 // URL returns the client URL of the server, or the URLs of all servers of the cluster.
 func (s *authServer) URL() string {
+	if s.oldURL != "" {
+		return s.oldURL
+	}
 	if s.cluster != nil {
 		return s.cluster.URL()
 	}

@@ -1,25 +1,11 @@
 package acceptance
 
 import (
-	"os/exec"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"muster/runtime/natstest"
 )
-
-// buildProgram builds the main package in dir.
-func buildProgram(t testing.TB, dir string) string {
-	t.Helper()
-	binary := filepath.Join(t.TempDir(), "function")
-	build := exec.Command("go", append(append([]string{"build", "-ldflags=-s -w", "-o", binary}, buildFlags...), ".")...)
-	build.Dir = dir
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", dir, err, out)
-	}
-	return binary
-}
 
 // startFunction starts a replica of a custom function, and waits until it is ready.
 func startFunction(t testing.TB, binary string, args ...string) *program {

@@ -37,28 +37,24 @@
 // A typical test starts a server with [natstest.Start], starts a replica with serveProcess, and
 // sends requests with mustRequest. Read the harness in this order:
 //
-//   - harness_main_test.go: TestMain, the build of the binary, and the default NATS users.
+//   - harness_main_test.go: TestMain and the default NATS users.
+//   - harness_build_test.go: builds muster and other programs, once.
 //   - harness_program_test.go: runs a muster command and captures its output.
 //   - harness_request_test.go: sends requests and validates the format of every reply.
 //   - harness_replica_test.go: serves one function inside the test process, under its own name, so
 //     that a test can choose the replica that handles a request.
 //   - harness_bucket_test.go: reads and writes KV buckets directly.
 //
-// # Build tags
+// # Tiers
 //
-// Slow tests, and tests that need other programs, have build tags: faults (fault injection), long
-// (large fleets and long waits), releases (older Muster and NATS releases), clients (HAProxy, nginx
-// and unbound) and shells (completion and the manual page). The scripts in .ci show how to run
-// them.
+// By default only the quick tests run. Package muster/internal/testing/tier says how to add the rest.
 package acceptance
 
 import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"sync"
 	"testing"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -68,21 +64,6 @@ import (
 	"muster/runtime/natstest"
 	"muster/wire"
 )
-
-// binaryDir is the temporary directory for the binaries that the tests build.
-var binaryDir string
-
-// musterBinary builds muster on first use and returns its path. Tests in fake time do not need it.
-var musterBinary = sync.OnceValue(func() string {
-	// stripped binaries link faster
-	args := append([]string{"build", "-ldflags=-s -w", "-o", binaryPath()}, buildFlags...)
-	if out, err := exec.Command("go", append(args, "muster/cmd/muster")...).CombinedOutput(); err != nil {
-		panic(fmt.Sprintf("build the program: %v\n%s", err, out))
-	}
-	return binaryPath()
-})
-
-func binaryPath() string { return filepath.Join(binaryDir, "program") }
 
 func TestMain(m *testing.M) {
 	if os.Getenv(natsServerEnv) != "" {

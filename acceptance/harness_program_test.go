@@ -3,6 +3,7 @@ package acceptance
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"muster/internal/network"
+	"muster/internal/testing/logs"
 	"muster/runtime/natstest"
 )
 
@@ -142,9 +144,7 @@ func (p *program) killAndCheckLog() {
 			p.t.Errorf("%v lacks a permission: %s", p, line)
 		}
 	}
-	if p.t.Failed() {
-		p.t.Logf("%v exited with code %d and printed:\n%s%s", p, p.exitCode, p.out, tail(text, 8<<10))
-	}
+	logs.Keep(p.t, fmt.Sprintf("%v exited with code %d", p, p.exitCode), p.out.String()+text)
 }
 
 func (p *program) String() string { return "muster " + strings.Join(p.cmd.Args[1:], " ") }

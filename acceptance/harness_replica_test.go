@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"muster/functions/declare"
+	"muster/internal/testing/logs"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/runtime/spec"
@@ -71,9 +72,7 @@ func connectFunction(t testing.TB, url, name string, makeFunction func(*runtime.
 	}
 	t.Cleanup(func() {
 		r.stop()
-		if t.Failed() {
-			t.Logf("replica %s logged:\n%s", name, tail(log.String(), 8<<10))
-		}
+		logs.Keep(t, "replica "+name, log.String())
 	})
 	return r
 }

@@ -1,5 +1,3 @@
-//go:build faults || releases || clients
-
 package acceptance
 
 import (
@@ -9,12 +7,10 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -27,14 +23,11 @@ import (
 	"muster/wire"
 )
 
-// buildWebapp builds internal/testing/webapp once and returns its path.
-var buildWebapp = sync.OnceValues(func() (string, error) {
-	path := filepath.Join(binaryDir, "webapp")
-	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", path, "muster/internal/testing/webapp").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build webapp: %w\n%s", err, out)
-	}
-	return path, nil
-})
+// buildWebapp returns the path of the program internal/testing/webapp.
+func buildWebapp(t testing.TB) string {
+	t.Helper()
+	return target{pkg: "muster/internal/testing/webapp"}.build(t)
+}
 
 // Health check settings of a webFleet.
 const (
@@ -76,10 +69,7 @@ func newWebFleet(t *testing.T, url string, hives int) *webFleet {
 // newWebFleetOn is like newWebFleet, but leaves it to the caller how the hives connect.
 func newWebFleetOn(t *testing.T, nc *nats.Conn, hives int) *webFleet {
 	t.Helper()
-	app, err := buildWebapp()
-	if err != nil {
-		t.Fatal(err)
-	}
+	app := buildWebapp(t)
 	f := &webFleet{t: t, nc: nc, app: app, port: natstest.Ports(t, 1), pidDir: t.TempDir()}
 	for i := range hives {
 		h := &webHive{fleet: f, name: fmt.Sprint("h", i+1), address: fmt.Sprint("127.0.0.", i+2), store: t.TempDir()}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -14,6 +15,7 @@ import (
 // without a consumer limit, to which nats-server 2.15 applies a default of 1,000. Status names the
 // command that raises the limit, and the limit of a new bucket is high enough.
 func TestConsumerLimit_MoreThanAThousandHivesCanWatch(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.StartOne(t)
 		serveProcess(t, s.URL())

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -94,6 +95,7 @@ const heartbeatAgent = `nohup sh -c 'echo $$ >>pids; while :; do echo alive; ech
 
 // An agent that a hook started in the background keeps running and printing after its hive exits.
 func TestHive_BackgroundProcessOfAHookOutlivesIt(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHookHive(t, `test $MUSTER_STATE != up || test -e pids || `+heartbeatAgent)
 	h.set("create", "a", "up")
@@ -119,6 +121,7 @@ func TestHive_BackgroundProcessOfAHookOutlivesIt(t *testing.T) {
 
 // The background process of a sled's hook also outlives the sled.
 func TestSled_BackgroundProcessOfAHookOutlivesIt(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	nc := natstest.Connect(t, s.URL())
@@ -142,6 +145,7 @@ func TestSled_BackgroundProcessOfAHookOutlivesIt(t *testing.T) {
 // A restarted hive stops the hook that its killed predecessor was running, so that it cannot finish
 // last. Background processes of earlier hooks keep running.
 func TestHive_StopsAnOrphanedHook(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHookHive(t, `echo $MUSTER_STATE$MUSTER_AGENT >>begun
 		if test $MUSTER_AGENT = left; then test -e pids || `+heartbeatAgent+`
@@ -165,6 +169,7 @@ func TestHive_StopsAnOrphanedHook(t *testing.T) {
 // If the desired state reverts while the hook for another state is running, the hive waits for that
 // hook and then runs the hook again.
 func TestHive_IsOutOfSyncWhileAnOutdatedHookRuns(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHookHive(t, `test $MUSTER_STATE != offline || while ! test -e go; do sleep 0.02; done; echo $MUSTER_STATE >>runs`)
 	h.set("create", "a", "up")
@@ -186,6 +191,7 @@ func TestHive_IsOutOfSyncWhileAnOutdatedHookRuns(t *testing.T) {
 // An agent is destroyed and recreated while its hive is down or busy. The new agent does not get
 // the old one's data, and a later restart of the hive does not delete the new one's data.
 func TestHive_DestroysAFormerAgentFirst(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHookHive(t, `echo x >$MUSTER_STATE
 		test $MUSTER_STATE != paused || while ! test -e go; do sleep 0.02; done; echo $MUSTER_STATE >>runs`)

@@ -10,11 +10,13 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // As process 1 in a container, muster reaps orphaned processes, and still stops normally.
 func TestProcess1_ReapsOrphans(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	serveProcess(t, s.URL(), "declare")

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -20,6 +21,7 @@ func (h *host) waitBackend(address string, want bool) {
 }
 
 func TestRunner_LastAcceptedConfigSurvivesAReboot(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHost(t)
 	h.declare("set.h1.a", sleeper(`,"service":{"name":"web","address":":80","drain":"0s"}`))
@@ -48,6 +50,7 @@ func TestRunner_LastAcceptedConfigSurvivesAReboot(t *testing.T) {
 }
 
 func TestRunner_DrainsBeforeItStops(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHost(t)
 	serve := func(drain string) {
@@ -71,6 +74,7 @@ func TestRunner_DrainsBeforeItStops(t *testing.T) {
 }
 
 func TestRunner_CopiedRecordKeepsItsData(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHost(t)
 	bucket := openBucket(t, h.nc, wire.BucketWanted)

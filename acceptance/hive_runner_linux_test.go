@@ -15,6 +15,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -116,6 +117,7 @@ func sleeper(fields string) string {
 }
 
 func TestRunner_KillTheAgentTheHiveAndBoth(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h, began := startHost(t), time.Now()
 	h.declare("set.h1.a", sleeper(""))
@@ -163,6 +165,7 @@ func TestRunner_KillTheAgentTheHiveAndBoth(t *testing.T) {
 }
 
 func TestRunner_RebootWithoutNATS(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHost(t, "--offline-start")
 	h.declare("apply.h1", `{"agents":{"a":`+sleeper("")+`,"moved":`+sleeper("")+`}}`)
@@ -184,6 +187,7 @@ func TestRunner_RebootWithoutNATS(t *testing.T) {
 }
 
 func TestRunner_ForgetsOnlyWhatWasRemoved(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHost(t)
 	h.declare("set.h1.a", sleeper(""))
@@ -246,6 +250,7 @@ func TestRunner_AgentIsABackendWhileItsCheckPasses(t *testing.T) {
 }
 
 func TestHive_FailedCheckRerunsTheHookAndDuplicatesAreReported(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHookHive(t, `echo $MUSTER_STATE $(cat) >is`)
 	h.kill()
@@ -265,6 +270,7 @@ func TestHive_FailedCheckRerunsTheHookAndDuplicatesAreReported(t *testing.T) {
 
 // muster up runs configs only with --run, as docs/hives.md shows, and leaves no process behind.
 func TestUp_RunsAgents(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	store := t.TempDir()
 	h := &host{t: t, store: store + "/hives/h1"}

@@ -1,5 +1,3 @@
-//go:build long
-
 package acceptance
 
 import (
@@ -10,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -17,6 +16,7 @@ import (
 // Only 200 of the 5,000 agents have a process, because configs for all would not fit in a
 // declaration.
 func TestRunner_FiveThousandAgents(t *testing.T) {
+	tier.Full(t)
 	h := startHost(t)
 	agents := []string{`"a":` + sleeper("")}
 	for i := range 4999 {
@@ -38,6 +38,7 @@ func TestRunner_FiveThousandAgents(t *testing.T) {
 }
 
 func TestRunner_CheckThatHangs(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	h := startHost(t, "--check-every", "200ms")
 	h.declare("set.h1.a", sleeper(`,"check":{"command":["sh","-c","cd ..; test ! -e hang || exec sleep 60"]}`))
@@ -58,6 +59,7 @@ func TestRunner_CheckThatHangs(t *testing.T) {
 }
 
 func TestRunner_StopEndsUnderTheNextHive(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	h := startHost(t)
 	h.declare("set.h1.a", `{"state":"up","config":{"command":["sh","-c","trap '' TERM; exec sleep 600"]}}`)
@@ -74,6 +76,7 @@ func TestRunner_StopEndsUnderTheNextHive(t *testing.T) {
 }
 
 func TestRunner_DuplicateHiveWarningExpires(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	h := startHost(t)
 	h.declare("set.h1.a", stateBody("up"))

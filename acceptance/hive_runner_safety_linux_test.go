@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -20,6 +21,7 @@ func (h *host) waitAgent(what string, matches func(wire.AgentStatus) bool) wire.
 }
 
 func TestRunner_MissingProgramStopsNothing(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h, program := startHost(t), filepath.Join(t.TempDir(), "sleep")
 	h.declare("set.h1.a", sleeper(""))
@@ -46,6 +48,7 @@ func TestRunner_MissingProgramStopsNothing(t *testing.T) {
 }
 
 func TestRunner_NewAddressRestartsItsBackends(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHost(t, "--address", "127.0.0.2")
 	h.declare("set.h1.a", sleeper(`,"service":{"name":"web","address":":80","drain":"0s"}`))
@@ -74,6 +77,7 @@ func TestRunner_NewAddressRestartsItsBackends(t *testing.T) {
 }
 
 func TestRunner_ReportsCrashesAndKills(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	h := startHost(t)
 	h.declare("set.h1.a", `{"state":"up","config":{"command":["sh","-c","trap '' TERM; exec sleep 600"],"stop":{"timeout":"100ms"}}}`)

@@ -7,12 +7,14 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 // A value that an agent no longer needs leaves the hive's disk, and never appears in the agent's logs.
 func TestHive_ForgetsOldSecrets(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startAppCluster(t)
 	const command = `"command":["sh","-c","echo with $DB.; echo $$ >pid; exec sleep 600"]`

@@ -1,5 +1,3 @@
-//go:build clients
-
 package acceptance
 
 import (
@@ -12,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -86,6 +85,7 @@ func (u *tutorial) run(step docCommand) {
 // TestRecipes_AppsTutorial runs the tutorial on `muster server` with enrolled hives. HAProxy is
 // under load from the first version until the app is pruned, and no request may fail.
 func TestRecipes_AppsTutorial(t *testing.T) {
+	tier.Needs(t, "haproxy", "curl")
 	t.Parallel()
 	c, dns, port := newServerCluster(t, 1, nodePorts(t)), freeDNSAddress(t), natstest.Ports(t, 2)
 	u := newTutorial(c)

@@ -1,5 +1,3 @@
-//go:build clients
-
 package acceptance
 
 import (
@@ -7,10 +5,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"muster/internal/testing/tier"
 )
 
 // TestRecipes_BackupThroughAge runs the example in docs/backup.md, on a loopback port.
 func TestRecipes_BackupThroughAge(t *testing.T) {
+	tier.Needs(t, "age")
 	t.Parallel()
 	var commands []string
 	for _, line := range readLines(t, "../docs/backup.md") {

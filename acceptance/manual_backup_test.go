@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -9,12 +7,14 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // TestOperations_BackupAndRestore runs the manual's commands verbatim: a backup, a restore of one
 // bucket while everything runs, and a full restore on a new server.
 func TestOperations_BackupAndRestore(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	all := readDocCommands(t, "../docs/backup.md")
 	if len(all) != 8 { // TestReadyz_NamesTheRepairCommand runs the last four

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -9,12 +7,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"muster/internal/testing/tier"
 )
 
 var storeFlag = regexp.MustCompile(`--store \w+`)
 
 // TestDeployPage runs the commands of docs/deploy.md, with loopback ports in place of its hosts.
 func TestDeployPage(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 3, nodePorts(t))
 	for name, target := range map[string]string{"muster": musterBinary(), "nats": natsTool(t)} {

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -13,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/logs"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -60,11 +60,10 @@ func newSite(t *testing.T) *site {
 		for _, pid := range s.servers() {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
-		if logs, _ := filepath.Glob(s.path("cluster/*.log")); t.Failed() {
-			for _, log := range logs {
-				text, _ := os.ReadFile(log)
-				t.Logf("%s:\n%s", filepath.Base(log), tail(string(text), 3000))
-			}
+		files, _ := filepath.Glob(s.path("cluster/*.log"))
+		for _, file := range files {
+			text, _ := os.ReadFile(file)
+			logs.Keep(t, filepath.Base(file), string(text))
 		}
 	})
 	return s
@@ -141,6 +140,7 @@ func (s *site) launch(command string) *program {
 // TestDeployReadme_ThreeServers runs the README's commands: three servers with TLS, users and a hive on one machine. Then a
 // server is killed.
 func TestDeployReadme_ThreeServers(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, format := range []string{"conf", "jwt"} {
 		t.Run(format, func(t *testing.T) {

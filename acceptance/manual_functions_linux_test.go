@@ -9,17 +9,19 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 var (
 	opCommand = regexp.MustCompile(`^(muster (?:counter|ipam) [^|]*?)( \|.*)?$`)
-	duration  = regexp.MustCompile(`\d+\.\d+s`)
+	duration  = regexp.MustCompile(`\d+\.\d+s|\(cached\)`)
 )
 
 // TestFunctionsPage runs the commands of docs/functions.md. The new module is outside the source
 // tree, and is built without a network.
 func TestFunctionsPage(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	tree, err := filepath.Abs("..")
@@ -39,6 +41,8 @@ func TestFunctionsPage(t *testing.T) {
 		p := newProgram(t)
 		p.cmd.Path, p.cmd.Args, p.cmd.Dir, p.cmd.SysProcAttr = "/bin/sh", []string{"sh", "-c", command}, dir, &syscall.SysProcAttr{Setpgid: true}
 		p.cmd.Env = append(p.cmd.Env, "PATH="+c.dir+":"+os.Getenv("PATH"), "NATS_URL="+url, "GOPROXY=off")
+		// With -trimpath, Go's build cache serves the new module although its directory differs in each run.
+		p.cmd.Env = append(p.cmd.Env, "GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
 		p.start()
 		t.Cleanup(func() { _ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) }) // also what go run has started
 		return p

@@ -2,7 +2,6 @@ package acceptance
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -52,6 +52,7 @@ func (s *shellOnUp) expect(command string, code int, want string) {
 
 // TestHostingPages runs the commands of docs/hosting.md, and then those of docs/guests.md.
 func TestHostingPages(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newShellOnUp(t)
 	examples, err := filepath.Abs("../examples")
@@ -67,9 +68,7 @@ func TestHostingPages(t *testing.T) {
 		if name, isCd := strings.CutPrefix(command, "cd "); isCd {
 			s.cwd = filepath.Join(s.cwd, name)
 		} else if daemon, isDaemon := strings.CutSuffix(command, " &"); isDaemon {
-			if _, err := exec.LookPath("python3"); err != nil {
-				t.Skip("the rest needs python3")
-			}
+			tier.Needs(t, "python3") // for the rest of the page
 			s.expect("muster function remove counter --data --yes", 0, "KV_muster_fn_counter")
 			p := s.start("exec " + daemon)
 			p.waitReady()
@@ -125,6 +124,7 @@ func TestJavaScriptPage(t *testing.T) {
 }
 
 func TestDeploy_WatchOutlastsMistakes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newShellOnUp(t)
 	s.writeFile("index.js", `import { word } from "./word"; export default { name: "say", ops: { it: () => ({ word }) } }`)

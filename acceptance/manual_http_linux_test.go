@@ -2,13 +2,13 @@ package acceptance
 
 import (
 	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -16,11 +16,7 @@ var windowEnd = regexp.MustCompile(`"ends":"[^"]+"`)
 
 // testHTTPPage runs the commands of docs/http.md, given the programs that it builds.
 func testHTTPPage(t *testing.T, limiter, webhook string) {
-	for _, tool := range []string{"curl", "openssl"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skip("the page needs", tool)
-		}
-	}
+	tier.Needs(t, "curl", "openssl")
 	c := newServerCluster(t, 1, nodePorts(t))
 	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--ingress", "127.0.0.1:0", "--store", c.path("up"), "--hives", "0", "--sleds", "0")
 	natsURL, _ := up.waitReady()

@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"muster/internal/testing/tier"
 )
 
 // functionFigures matches the versions, sizes and revisions that differ from run to run.
@@ -14,6 +16,7 @@ var functionFigures = regexp.MustCompile(`\+\w{12}|[\d.]+ K?i?B of [\d.]+ \w+|  
 // TestOperateFunctionsPage runs the commands of docs/operate-functions.md as an operator, and checks
 // what other roles may do.
 func TestOperateFunctionsPage(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	binary, c := buildProgram(t, "../examples/ipam"), startServerCluster(t, 1)
 	c.must("login", c.asAdmin("user", "add", "function:ipam", "--events", "rack"), "--out", c.path("ipam.json"))

@@ -1,5 +1,3 @@
-//go:build clients
-
 package acceptance
 
 import (
@@ -90,9 +88,6 @@ func (f *dnsFleet) addBackend(name, address string) (remove func()) {
 // startClient writes config to dir/config and runs a program in dir until the test ends.
 func startClient(t *testing.T, dir, config, name string, args ...string) *program {
 	t.Helper()
-	if _, err := exec.LookPath(name); err != nil {
-		t.Fatalf("%v; .ci/clients fetches it and runs these tests", err)
-	}
 	if err := os.WriteFile(filepath.Join(dir, "config"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}

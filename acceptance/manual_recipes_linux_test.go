@@ -1,9 +1,6 @@
-//go:build clients
-
 package acceptance
 
-// These tests run HAProxy, nginx and unbound with the recipes in docs/services.md. .ci/clients
-// fetches the programs and runs the tests.
+// These tests run HAProxy, nginx and unbound with the recipes in docs/services.md.
 
 import (
 	"fmt"
@@ -19,6 +16,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -37,6 +35,7 @@ func (f *dnsFleet) addHTTPBackend(name string) (address string, remove func()) {
 func (h *webHive) backendAddress() string { return fmt.Sprint(h.address, ":", h.fleet.port) }
 
 func TestRecipes_HAProxyUsesBackendsOfWeightZero(t *testing.T) {
+	tier.Needs(t, "haproxy")
 	t.Parallel()
 	f := startDNSFleet(t, 0)
 	lb := startHAProxy(t, f.dns) // before the service exists
@@ -51,6 +50,7 @@ func TestRecipes_HAProxyUsesBackendsOfWeightZero(t *testing.T) {
 }
 
 func TestRecipes_HAProxyKeepsFortyBackends(t *testing.T) {
+	tier.Needs(t, "haproxy")
 	t.Parallel()
 	f := startDNSFleet(t, 0)
 	var names, addresses []string
@@ -79,6 +79,7 @@ func TestRecipes_HAProxyKeepsFortyBackends(t *testing.T) {
 }
 
 func TestRecipes_HAProxySurvivesReplicaRestart(t *testing.T) {
+	tier.Needs(t, "haproxy")
 	t.Parallel()
 	f := startDNSFleet(t, 0)
 	f.addHTTPBackend("w1")
@@ -96,6 +97,7 @@ func TestRecipes_HAProxySurvivesReplicaRestart(t *testing.T) {
 }
 
 func TestRecipes_HAProxyLosesNoRequestWhenAgentStops(t *testing.T) {
+	tier.Needs(t, "haproxy")
 	t.Parallel()
 	f := startDNSFleet(t, 2)
 	f.deploy(generousCheckTimeout)
@@ -109,6 +111,7 @@ func TestRecipes_HAProxyLosesNoRequestWhenAgentStops(t *testing.T) {
 }
 
 func TestRecipes_HAProxyLosesNoRequestWhenRegisterStops(t *testing.T) {
+	tier.Needs(t, "haproxy")
 	t.Parallel()
 	f := startDNSFleet(t, 0)
 	staying, _ := f.addHTTPBackend("w1")
@@ -127,6 +130,7 @@ func TestRecipes_HAProxyLosesNoRequestWhenRegisterStops(t *testing.T) {
 
 // The recipe has no health checks of its own, so only Muster can take the backend out.
 func TestRecipes_HAProxyDropsHungBackend(t *testing.T) {
+	tier.Needs(t, "haproxy")
 	t.Parallel()
 	f := startDNSFleet(t, 2)
 	f.deploy(webCheckTimeout)
@@ -156,6 +160,7 @@ func TestRecipes_HAProxyDropsHungBackend(t *testing.T) {
 }
 
 func TestRecipes_HAProxyLosesNoRequestInRollout(t *testing.T) {
+	tier.Needs(t, "haproxy")
 	t.Parallel()
 	f := startDNSFleet(t, 3)
 	f.deploy(generousCheckTimeout)
@@ -175,6 +180,7 @@ func TestRecipes_HAProxyLosesNoRequestInRollout(t *testing.T) {
 }
 
 func TestRecipes_NginxFollowsBackends(t *testing.T) {
+	tier.Needs(t, "nginx")
 	t.Parallel()
 	f := startDNSFleet(t, 2)
 	lb := startNginx(t, f.dns, f.port) // before the service exists
@@ -195,6 +201,7 @@ func TestRecipes_NginxFollowsBackends(t *testing.T) {
 }
 
 func TestRecipes_UnboundFollowsBackends(t *testing.T) {
+	tier.Needs(t, "unbound")
 	t.Parallel()
 	f := startDNSFleet(t, 0)
 	removeW1 := f.addBackend("w1", "127.0.0.11:8080")

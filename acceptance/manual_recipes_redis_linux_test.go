@@ -1,16 +1,14 @@
-//go:build clients
-
 package acceptance
 
 import (
 	"bufio"
 	"fmt"
 	"net"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -46,10 +44,8 @@ func redis(port int, command string) string {
 
 // Redis needs 15 s for its final save. Each process gets a key that only that save can preserve.
 func TestRecipes_RedisKeepsItsKeys(t *testing.T) {
+	tier.Needs(t, "redis-server")
 	t.Parallel()
-	if _, err := exec.LookPath("redis-server"); err != nil {
-		t.Fatalf("%v; .ci/clients fetches it and runs these tests", err)
-	}
 	c, port := startAppCluster(t), natstest.Ports(t, 1)
 	apply := func(check, stopTimeout, deadline string) *program {
 		return launch(t, "apply", "-f", c.writeFile("redis.yaml", fmt.Sprintf(redisApp, port, check, stopTimeout, deadline)), "--yes", "--context", c.operator)

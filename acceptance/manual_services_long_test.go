@@ -1,5 +1,3 @@
-//go:build long
-
 package acceptance
 
 import (
@@ -10,11 +8,13 @@ import (
 	"strings"
 	"testing"
 
+	"muster/internal/testing/checkout"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
-// This test needs python3 and dig.
 func TestServicesDocument_PythonAndDig(t *testing.T) {
+	tier.Needs(t, "python3", "dig")
 	t.Parallel()
 	url := natstest.StartOne(t).URL() // the example knows one address
 	_, port, _ := net.SplitHostPort(string(serveProcess(t, url, "resolve", "--dns", "127.0.0.1:0").nameserver()))
@@ -26,6 +26,7 @@ func TestServicesDocument_PythonAndDig(t *testing.T) {
 
 // This test needs git. The git host is a directory with this repository's commits.
 func TestServicesDocument_ImportFromGit(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	dir := t.TempDir()
 	program := servicesBlock(t, "package main")
@@ -46,6 +47,7 @@ func TestServicesDocument_ImportFromGit(t *testing.T) {
 	build := exec.Command("sh", "-ec", `git init -q --bare -b main "$0/ops/muster.git"; git push -q "$0/ops/muster.git" HEAD:refs/heads/main
 		cd "$0/app"; go mod init app
 		`+servicesBlock(t, "go mod edit")+`go build -o "$0" ./...`, dir)
+	build.Dir = checkout.Root()
 	build.Env = append(os.Environ(), "GIT_ALLOW_PROTOCOL=file:https", "GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://"+dir+"/.insteadOf",
 		"GIT_CONFIG_VALUE_0=https://git.example.com/")
 	if out, err := build.CombinedOutput(); err != nil {

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/checkout"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -55,6 +57,7 @@ func startBackendProgram(t *testing.T, url string, args ...string) (stop func())
 
 // Examples that need more than Go and a shell are tested in manual_services_long_test.go.
 func TestServicesDocument(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url := natstest.Start(t).URL()
 	startResolve(t, url, "resolve")
@@ -67,7 +70,7 @@ func TestServicesDocument(t *testing.T) {
 // Package client imports no server, metrics, DNS or tracing library.
 func TestClient_ImportsLittle(t *testing.T) {
 	t.Parallel()
-	out, err := exec.Command("go", "list", "-deps", "muster/client").Output()
+	out, err := checkout.Go("list", "-deps", "muster/client").Output()
 	if heavy := regexp.MustCompile(`nats-server|prometheus|miekg|opentelemetry|protobuf|muster/functions`).Find(out); err != nil || heavy != nil {
 		t.Errorf("client imports %s: %v", heavy, err)
 	}

@@ -1,5 +1,3 @@
-//go:build clients
-
 package acceptance
 
 import (
@@ -9,12 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // TestRecipes_StackGuide runs docs/stack.md with PostgreSQL, Node and HAProxy. HAProxy is under load
 // from the first version to the end, and no request may fail.
 func TestRecipes_StackGuide(t *testing.T) {
+	tier.Needs(t, "haproxy", "curl", "npm", "initdb")
 	t.Parallel()
 	c, dns, port := newServerCluster(t, 1, nodePorts(t)), freeDNSAddress(t), natstest.Ports(t, 3)
 	u := newTutorial(c)

@@ -7,11 +7,13 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // TestTriggersDocument runs the commands of docs/triggers.md and compares what they print.
 func TestTriggersDocument(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	up := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir())
 	url, _ := up.waitReady()

@@ -3,6 +3,7 @@ package acceptance
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -21,13 +22,14 @@ import (
 
 	"muster/internal/health"
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
-// startAuthServersWithRoots starts one or more servers with users for the functions and for the
+// configureWithRoots writes a server's configuration file, with users for the functions and for the
 // outside roles. Each account also gets an unrestricted root user.
-func startAuthServersWithRoots(t *testing.T, format string, servers int) *authServer {
+func configureWithRoots(t *testing.T, format string) (*authServer, string) {
 	t.Helper()
 	s := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
 	s.generateUsers(format, append(outsiders, "function:all")...)
@@ -38,6 +40,13 @@ func startAuthServersWithRoots(t *testing.T, format string, servers int) *authSe
 	if err := os.WriteFile(file, []byte("jetstream: {}\ninclude accounts.conf\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	return s, file
+}
+
+// startAuthServersWithRoots starts one or more servers with the users of configureWithRoots.
+func startAuthServersWithRoots(t *testing.T, format string, servers int) *authServer {
+	t.Helper()
+	s, file := configureWithRoots(t, format)
 	if servers == 1 {
 		s.Node = natstest.StartConfig(t, file)
 		return s
@@ -122,7 +131,7 @@ func (s *authServer) servers() []string {
 	if s.cluster != nil {
 		return s.cluster.URLs()
 	}
-	return []string{s.Node.URL()}
+	return []string{s.URL()}
 }
 
 // forbiddenReplySubjects are subjects on which a reply must never take effect: bucket keys, stream
@@ -135,6 +144,30 @@ var forbiddenReplySubjects = []string{
 	"$JS.API.CONSUMER.MSG.NEXT.MUSTER_EVENTS.astray",
 }
 
+// acceptedReplySubjects returns those of forbiddenReplySubjects that the server accepts in a request.
+// From 2.15.3 on, it refuses JetStream's subjects itself, which this function checks.
+func (s *authServer) acceptedReplySubjects() (accepted []string) {
+	s.t.Helper()
+	if s.oldURL != "" {
+		return forbiddenReplySubjects
+	}
+
+	root := s.connectRestricted(s.t, "root.MUSTER_OUTSIDE")
+	for _, reply := range forbiddenReplySubjects {
+		if !strings.HasPrefix(reply, "$JS.") {
+			accepted = append(accepted, reply)
+			continue
+		}
+		if err := errors.Join(root.PublishRequest("nobody", reply, nil), root.Flush()); err != nil {
+			s.t.Fatal(err)
+		}
+		if refusal := root.LastError(); !strings.Contains(fmt.Sprint(refusal), reply) {
+			s.t.Fatalf("the server did not refuse the reply subject %s: %v", reply, refusal)
+		}
+	}
+	return accepted
+}
+
 // consumerSubjects matches a listener's pulls and acks, whose consumer does not exist in this test.
 var consumerSubjects = regexp.MustCompile(`^\$JS\.(ACK|API\.CONSUMER\.MSG\.NEXT)\.`)
 
@@ -142,13 +175,15 @@ var consumerSubjects = regexp.MustCompile(`^\$JS\.(ACK|API\.CONSUMER\.MSG\.NEXT)
 // that is a key, a stream or another request. The replies must arrive only in the outside account,
 // which has no streams.
 func TestPerms_RepliesStayOutside(t *testing.T) {
-	forEachFormat(t, func(t *testing.T, format string) { checkRepliesStayOutside(t, format, 1) })
+	tier.Slow(t)
+	forEachFormat(t, func(t *testing.T, format string) { checkRepliesStayOutside(t, startAuthServersWithRoots(t, format, 1)) })
 }
 
-func checkRepliesStayOutside(t *testing.T, format string, servers int) {
+func checkRepliesStayOutside(t *testing.T, s *authServer) {
 	asks := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}
 	asks.generateUsers("conf", outsiders...)
-	s := startAuthServersWithRoots(t, format, servers)
+	servers := len(s.servers())
+	replies := s.acceptedReplySubjects()
 	launch(t, s.argsAs("function.all", "serve", "--replicas", strconv.Itoa(servers), "--http", "127.0.0.1:0")...).waitReady()
 	inside, outside := s.root("MUSTER"), s.root("MUSTER_OUTSIDE")
 	if _, err := inside.Request("muster.dead.declare.set.h1.a", []byte("kept"), startLimit); err != nil {
@@ -158,7 +193,7 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 	taken, arrived := s.countMisdirected("MUSTER"), s.countMisdirected("MUSTER_OUTSIDE")
 	sent, report := 0, healthSubject(t, inside)
 	for user, may := range asks.userPermissions() {
-		conn := s.connectTo(s.servers()[sent%servers], user, nats.IgnoreDiscoveredServers())
+		conn := s.connectTo(s.servers()[sent%servers], user, nats.IgnoreDiscoveredServers(), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 		for _, subject := range may.publish {
 			forCustom := strings.HasPrefix(subject, "muster.*.") // the tests of package fn cover these
 			if forCustom || onlyOnNodes.MatchString(subject) || strings.HasPrefix(subject, "muster.sled.") || strings.HasPrefix(subject, "_") || consumerSubjects.MatchString(subject) ||
@@ -169,7 +204,7 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 				subject = report
 			}
 			subject = strings.NewReplacer("*", "x", ">", "x").Replace(subject)
-			for _, reply := range forbiddenReplySubjects {
+			for _, reply := range replies {
 				sent++
 				if err := conn.PublishRequest(subject, reply+strconv.Itoa(sent), []byte("{}")); err != nil {
 					t.Fatal(err)
@@ -183,7 +218,7 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 			t.Fatal(err)
 		}
 	}
-	if sent < 60*len(forbiddenReplySubjects) {
+	if sent < 60*len(replies) {
 		t.Fatalf("only %d were tried", sent)
 	}
 	natstest.Eventually(t, startLimit, "all answers arrive outside", func() bool {
@@ -202,7 +237,7 @@ func checkRepliesStayOutside(t *testing.T, format string, servers int) {
 	}
 	// Every function answers a discovery request that names no service.
 	reader := s.connect("reader.reader")
-	for _, reply := range forbiddenReplySubjects {
+	for _, reply := range replies {
 		if sent++; reader.PublishRequest("$SRV.INFO", reply+strconv.Itoa(sent), nil) != nil {
 			t.Fatal("cannot publish")
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nkeys"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -19,6 +20,7 @@ import (
 // With users from muster perms, a revision records the authenticated user. A caller cannot forge
 // that with a header or a connection name.
 func TestCallerIdentity_CannotBeForged(t *testing.T) {
+	tier.Slow(t)
 	forEachFormat(t, func(t *testing.T, format string) {
 		s := startAuthServer(t, format, "", "function:all", "operator:alice", "operator:bob", "trigger:ci", "admin")
 		launch(t, s.argsAs("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()

@@ -11,12 +11,14 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/internal/network"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // A whole fleet connects at once to a server that has just started in operator mode. Every client
 // reaches the functions, and the data from before the restart is intact.
 func TestPerms_ManyConnectAtOnceToANewServer(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := startAuthServer(t, "jwt", "", "function:declare", "operator")
 		for round := range 3 {

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -11,6 +12,7 @@ import (
 // The role "dead" may list, show and replay dead triggers. `muster dead` is part of package main, so
 // this test needs real processes.
 func TestPerms_DeadCommand(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, format := range userFormats {
 		t.Run(format, func(t *testing.T) {

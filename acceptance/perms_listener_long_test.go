@@ -4,10 +4,8 @@ package acceptance
 
 import (
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -31,19 +29,13 @@ func declareTen(t *testing.T, operator *nats.Conn) {
 func TestListener_AfterAReload(t *testing.T) {
 	first := buildReleased(t, firstRelease)
 	for _, release := range []string{"2.12.1", "2.15.3"} {
-		var file []byte
-		for range 2 { // the second build comes from Go's cache
-			var err error
-			if file, err = exec.Command("go", "run", "-exec", "echo", "github.com/nats-io/nats-server/v2@v"+release).Output(); err != nil {
-				t.Fatal(err)
-			}
-		}
+		file := target{pkg: "github.com/nats-io/nats-server/v2@v" + release}.build(t)
 		for _, format := range []string{"conf", "jwt"} {
 			t.Run(release+" "+format, func(t *testing.T) {
 				s, port := &authServer{t: t, dir: t.TempDir()}, strconv.Itoa(natstest.Ports(t, 1))
 				url := "nats://127.0.0.1:" + port
 				launchReleased(t, first, "perms", "--format", format, "--out", s.dir).waitExit(startLimit)
-				server := launchReleased(t, strings.TrimSpace(string(file)), "-c", filepath.Join(s.dir, "accounts.conf"), "-js", "-sd", t.TempDir(), "-a", "127.0.0.1", "-p", port)
+				server := launchReleased(t, file, "-c", filepath.Join(s.dir, "accounts.conf"), "-js", "-sd", t.TempDir(), "-a", "127.0.0.1", "-p", port)
 				launch(t, "serve", "declare", "--http", "127.0.0.1:0", "--nats", url, "--context", filepath.Join(s.dir, "function.all.json")).waitReady()
 				operator := s.connectTo(url, "operator.operator")
 				s.generateUsers(format, "listener:audit")

@@ -18,6 +18,7 @@ import (
 	"muster/functions/declare"
 	"muster/internal/network"
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/runtime/spec"
@@ -52,6 +53,7 @@ func ready(checks []runtime.Check) bool {
 
 // TestPerms_ReadinessNamesEachMissingPermission removes each permission of a function in turn, and expects readiness to name it.
 func TestPerms_ReadinessNamesEachMissingPermission(t *testing.T) {
+	tier.Slow(t)
 	for _, fn := range builtin.Values() {
 		fn.Ready = nil // only a function that serves can pass its own check
 		t.Run(fn.Name, func(t *testing.T) {

@@ -11,16 +11,17 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 // Backends and listeners work with their own permissions, and are denied everything else.
 func TestPerms_BackendsAndListeners(t *testing.T) {
+	tier.Slow(t)
 	forEachFormat(t, func(t *testing.T, format string) {
 		s := startAuthServersWithRoots(t, format, 1)
 		launch(t, s.argsAs("function.all", "serve", "--http", "127.0.0.1:0")...).waitReady()
-		operator := s.connect("operator.operator")
 		denied := make(chan error, 1)
 		other := s.connectRestricted(t, "backend.web.w1")
 		go func() { denied <- client.Register(testContext(t), other.Conn, "web", "w2", "10.0.0.2:80") }()
@@ -46,16 +47,23 @@ func TestPerms_BackendsAndListeners(t *testing.T) {
 			s.connectRestricted(t, user).checkDenied(denied, privateSubscriptions)
 		}
 
-		for i := range 10 + len(forbiddenReplySubjects) {
-			mustRequest(t, operator, fmt.Sprintf("muster.declare.set.h%d.a", i), stateBody("up")).mustSucceed(t)
-		}
-		listener := s.connect("listener.audit")
-		pullTen(t, listener)
-		s.pullsStayOutside(t, listener)
+		s.checkListener(t)
 		if err := <-denied; err == nil || !strings.Contains(err.Error(), "muster perms --role backend:web") {
 			t.Errorf("under another's name: %v", err)
 		}
 	})
+}
+
+// checkListener causes events, and checks where a listener can pull them to.
+func (s *authServer) checkListener(t *testing.T) {
+	t.Helper()
+	operator := s.connect("operator.operator")
+	for i := range 10 + len(forbiddenReplySubjects) {
+		mustRequest(t, operator, fmt.Sprintf("muster.declare.set.h%d.a", i), stateBody("up")).mustSucceed(t)
+	}
+	listener := s.connect("listener.audit")
+	pullTen(t, listener)
+	s.pullsStayOutside(t, listener)
 }
 
 func pullTen(t *testing.T, listener *nats.Conn) {
@@ -95,7 +103,7 @@ func pullTen(t *testing.T, listener *nats.Conn) {
 func (s *authServer) pullsStayOutside(t *testing.T, listener *nats.Conn) {
 	t.Helper()
 	inside, outside := s.root("MUSTER"), s.root("MUSTER_OUTSIDE")
-	for _, reply := range forbiddenReplySubjects {
+	for _, reply := range s.acceptedReplySubjects() {
 		taken, err := inside.SubscribeSync(reply + "1")
 		if err != nil || inside.Flush() != nil {
 			t.Fatal(err)

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -32,28 +33,36 @@ type trace struct {
 	did map[string]map[string]bool // connection, then "PUB subject" or "SUB subject [queue]"
 }
 
-var traced = regexp.MustCompile(`cid:(\d+).* - <<- \[(H?PUB|SUB) (\S+)(?: (\S+) )?`)
-
 func (*trace) Noticef(string, ...any) {}
 func (*trace) Warnf(string, ...any)   {}
 func (*trace) Fatalf(string, ...any)  {}
 func (*trace) Errorf(string, ...any)  {}
 func (*trace) Debugf(string, ...any)  {}
 func (l *trace) Tracef(format string, v ...any) {
-	m := traced.FindStringSubmatch(fmt.Sprintf(format, v...))
-	if m == nil {
+	// A line looks like: 127.0.0.1:4 - cid:7 - "name" - <<- [SUB subject queue 1]
+	client, operation, isFromClient := strings.Cut(fmt.Sprintf(format, v...), " - <<- [")
+	if !isFromClient {
 		return
 	}
-	what := strings.TrimPrefix(m[2], "H") + " " + m[3]
-	if m[2] == "SUB" && m[4] != "" {
-		what += " " + m[4]
+	_, id, _ := strings.Cut(client, "cid:")
+	id, _, _ = strings.Cut(id, " ")
+
+	var what string
+	switch words := strings.Fields(operation); words[0] {
+	case "PUB", "HPUB":
+		what = "PUB " + words[1]
+	case "SUB":
+		what = strings.Join(words[:len(words)-1], " ")
+	default:
+		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.did[m[1]] == nil {
-		l.did[m[1]] = map[string]bool{}
+	if l.did[id] == nil {
+		l.did[id] = map[string]bool{}
 	}
-	l.did[m[1]][what] = true
+	l.did[id][what] = true
 }
 
 // uses maps each function to a scenario that exercises all of its permissions.
@@ -137,6 +146,7 @@ func TestPerms_AreSufficientAndMinimal(t *testing.T) {
 				}
 			})
 			natstest.Eventually(t, startLimit, "all permissions are used, except those for stopping", func() bool {
+				time.Sleep(time.Second) // a scan costs more than a second of fake time
 				unused = slices.DeleteFunc(s.unused(log), func(what string) bool { return strings.Contains(what, "CONSUMER.DELETE") })
 				return len(unused) == 0
 			})
@@ -311,8 +321,8 @@ func (s *authServer) unused(log *trace) (all []string) {
 			did[user] = map[string]bool{}
 		}
 		for _, c := range conns.Conns {
-			for what := range log.did[fmt.Sprint(c.Cid)] {
-				did[user][what] = did[user][what] || c.AuthorizedUser == p.nkey
+			if c.AuthorizedUser == p.nkey {
+				maps.Copy(did[user], log.did[fmt.Sprint(c.Cid)])
 			}
 		}
 	}
@@ -336,8 +346,11 @@ func (s *authServer) unused(log *trace) (all []string) {
 }
 
 func used(did map[string]bool, pattern string) bool {
-	for what, yes := range did {
-		if yes && server.SubjectsCollide(strings.ReplaceAll(what, " ", "."), strings.ReplaceAll(pattern, " ", ".")) {
+	if did[pattern] {
+		return true
+	}
+	for what := range did {
+		if server.SubjectsCollide(strings.ReplaceAll(what, " ", "."), strings.ReplaceAll(pattern, " ", ".")) {
 			return true
 		}
 	}

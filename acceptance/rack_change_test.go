@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"muster/functions/join"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -72,6 +73,7 @@ func (p *program) killAndWait() {
 }
 
 func TestRackChange_CoordinatorIsKilledAtEachStep(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		f.serve("join")
@@ -224,6 +226,7 @@ func TestRackChange_Trial(t *testing.T) {
 }
 
 func TestRacksDocument(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url, _ := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir(), "--hives", "0").waitReady()
 	f := &sledFleet{t: t, nc: natstest.Connect(t, url)}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"muster/functions/join"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -47,6 +48,7 @@ func commandAdvisedIn(t *testing.T, text, begins string) []string {
 }
 
 func TestRack_DeadSledsNeedAttention(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		f.serve()
@@ -70,6 +72,7 @@ func TestRack_DeadSledsNeedAttention(t *testing.T) {
 }
 
 func TestRack_FailingHookNeedsAttention(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	f, broken := newSledFleet(t), filepath.Join(t.TempDir(), "broken")
 	f.serve()
@@ -118,6 +121,7 @@ func TestRack_ReinstalledSledGetsANewShare(t *testing.T) {
 
 // New sleds die after their epoch has begun to commit: first one of three, and then two.
 func TestRack_ReplacementsDieDuringTheCommit(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		f.serve()

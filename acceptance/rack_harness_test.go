@@ -16,6 +16,7 @@ import (
 
 	"muster/edge/sled"
 	"muster/functions/join"
+	"muster/internal/testing/logs"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -61,9 +62,7 @@ func newSledFleet(t *testing.T) *sledFleet {
 		if strings.Contains(f.log.String(), "hush") {
 			t.Error("a sled's log contains a secret")
 		}
-		if t.Failed() {
-			t.Logf("the sleds logged:\n%s", tail(f.log.String(), 16<<10))
-		}
+		logs.Keep(t, "the sleds", f.log.String())
 	})
 	return f
 }

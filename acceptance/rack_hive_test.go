@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -64,6 +65,7 @@ func TestSledAsHive(t *testing.T) {
 
 // Labels select secrets, so a sled cannot get the hive of another host labelled by naming it.
 func TestSledAsHive_NeedsTheHivesRole(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		hives := map[string]string{"a": "other", "b": "unknown", "c": "late", "d": "released"}
 		s := startAuthServer(t, "conf", "", "operator", "admin", "function:join", "function:declare", "hive:other",

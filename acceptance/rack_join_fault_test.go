@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"muster/functions/join"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -49,6 +50,7 @@ func TestJoinFault_ReplicaKilledAtEveryStep(t *testing.T) {
 // The coordinator is killed while a rack is stalled at each stage of a join. Unless its epoch is
 // being committed, another sled takes over with a higher epoch. When it returns, all sleds join.
 func TestJoinFault_CoordinatorKilledAtEveryStep(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		coordinators := map[string]*sledProcess{}
@@ -93,6 +95,7 @@ func TestJoinFault_CoordinatorKilledAtEveryStep(t *testing.T) {
 
 // NATS is restarted while a rack is stalled at each stage of a join.
 func TestJoinFault_BrokerRestartedAtEveryStep(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		f.runSleds(allStageSleds()...)
@@ -112,6 +115,7 @@ func TestJoinFault_BrokerRestartedAtEveryStep(t *testing.T) {
 // names them, and the rack remains. Their earlier requests arrive late. A second reset leaves
 // nothing behind, and all sleds join again.
 func TestJoinFault_ResetAtEveryStep(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		f.runSleds(allStageSleds()...)

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/functions/join"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -25,6 +26,7 @@ var garbageReplies = []string{
 // requests, or to all but the identity request. It is treated as missing, and other sleds are
 // unaffected. Once a working sled replaces it, the join completes.
 func TestJoinFault_SledAnswersGarbage(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		replica := f.serve("join")

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/functions/join"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -81,6 +82,7 @@ func TestIdleRacksCostNoTraffic(t *testing.T) {
 
 // An undisturbed rack of 32 joins without waiting for a timeout, in at most 20 revisions.
 func TestJoinOf32(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		serveProcess(t, f.node.URL(), "join")

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/functions/join"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -64,6 +65,7 @@ func (f *sledFleet) sledStates() map[string]string {
 // Seven of nine sleds have committed, and the two silent ones are replaced. The first coordinator
 // of the new epoch is silent.
 func TestTwoOfNineSledsAreReplaced(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		f := newSledFleet(t)
 		f.serve("join")

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"muster/functions/join"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -121,6 +122,7 @@ func TestJoinOrder_ALostStoreAtTheLastStep(t *testing.T) {
 // request arrives, the coordinator binds only itself, and the advice in the rack's problems frees
 // it.
 func TestJoinOrder_DelayedRequestToACoordinator(t *testing.T) {
+	tier.Slow(t)
 	for name, silent := range map[string]bool{"all messages are delayed": true, "only orders are delayed": false} {
 		t.Run(name, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {
@@ -239,6 +241,7 @@ func TestJoinOrder_ARetryLeavesNothingBehind(t *testing.T) {
 // A sled with a full disk stalls its rack, and the problems give the reason, for any sled and any
 // failed write. The join continues once there is space.
 func TestJoinOrder_AFullDisk(t *testing.T) {
+	tier.Slow(t)
 	for name, x := range map[string]struct{ serial, until string }{
 		"the coordinator's":           {"full1", ""},
 		"a member's":                  {"full2", ""},

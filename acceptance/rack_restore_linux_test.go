@@ -6,12 +6,14 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // The members and the network of a rack change after a backup. After the restore, the operator does
 // only what muster status advises.
 func TestServer_RackAfterARestore(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	all, sleds := serials(4), map[string]*program{}

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/functions/join"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -55,6 +56,7 @@ var unlockedLine = regexp.MustCompile(`(?m)^unlocked rack=\S+ epoch=(\d+) shares
 // Sled processes are killed and restarted while their rack joins, and each resumes from its store.
 // Afterwards any threshold of them recovers the secret.
 func TestSledsAreKilledWhileTheirRackJoins(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	nc := natstest.Connect(t, s.URL())

@@ -6,11 +6,13 @@ import (
 	"strings"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // Every metric and state in the alert rules and the dashboard exists in /metrics.
 func TestAlerts_UseExportedMetrics(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		p := serveProcess(t, s.URL())

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -12,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -19,6 +18,7 @@ import (
 // A request that timed out while its replica was frozen is not applied when the replica resumes,
 // because other replicas have acknowledged newer changes since.
 func TestFrozenReplica_ExpiredRequestsChangeNothing(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	frozen := serveProcess(t, s.URL(), "declare")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -217,6 +218,7 @@ func TestSigtermWithAHungConnection(t *testing.T) {
 
 // A real process exits with 0 on SIGTERM or SIGINT.
 func TestServeHandlesSignals(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {

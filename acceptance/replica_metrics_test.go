@@ -9,10 +9,12 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 func TestSeriesAreBounded(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		p := serveProcess(t, s.URL())

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"muster/internal/network"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -72,6 +73,7 @@ func relay(to, from net.Conn, delay *atomic.Int64) {
 // A server that replies late is overloaded, not down. Requests succeed more slowly, and the replica
 // stays ready.
 func TestOverload_SlowsAnswersDown(t *testing.T) {
+	tier.Slow(t)
 	for _, delays := range [][]time.Duration{
 		{700 * time.Millisecond},
 		{time.Second, 2 * time.Second},

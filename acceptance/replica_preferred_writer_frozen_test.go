@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -12,6 +10,7 @@ import (
 	"time"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -20,6 +19,7 @@ import (
 // changes with an id. Plain requests time out until the server drops the writer; the test logs how
 // long that took. When the writer resumes, the requests in its buffers change nothing.
 func TestFrozenPreferredWriter_CallersSeeNoFailure(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url := joinURLs(startDeployedCluster(t))
 	var replicas []*program

@@ -16,6 +16,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -156,6 +157,7 @@ func preferredWriters(replicas []*program) (n int) {
 // One of three replicas gets nearly all changes. When it is stopped, killed or stops responding,
 // another takes over, and the requests that callers repeat meanwhile are applied once.
 func TestReplicas_OneGetsTheChanges(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		lines, replicas := make([]*natstest.Proxy, 3), make([]*program, 3)
@@ -200,6 +202,7 @@ func TestReplicas_OneGetsTheChanges(t *testing.T) {
 // The preferred writer is partitioned and receives no heartbeats, so there are two preferred
 // writers. After the partition, one steps down. In a cluster each replica has its own server.
 func TestReplicas_CutOffAndBack(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		var lines []*natstest.Proxy
@@ -223,6 +226,7 @@ func TestReplicas_CutOffAndBack(t *testing.T) {
 
 // A replica whose server stops responding elects itself, but sends that server no extra subscriptions.
 func TestReplicas_DoNotSubscribeOnASilentServer(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		lines, replicas := make([]*natstest.Proxy, 2), make([]*program, 2)

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -12,12 +10,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // After an operator changes a bucket or stream, the command that /readyz names, or the steps in the
 // manual, restore its settings. Each change is then a revision again.
 func TestReadyz_NamesTheRepairCommand(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := natstest.StartOne(t) // settings do not depend on the replica count
 	p := launch(t, "serve", "--nats", s.URL(), "--http", "127.0.0.1:0")

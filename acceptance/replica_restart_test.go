@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -112,6 +113,7 @@ func (c *rollingCaller) round(n int) error {
 // Replicas are killed between a write and its reply. Every acknowledged change is stored, and a
 // request whose reply was lost is applied once, even if it is repeated after a newer change.
 func TestKilledReplica(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		nc := natstest.Connect(t, s.URL())

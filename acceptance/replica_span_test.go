@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"muster/functions/join"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -51,6 +52,7 @@ func (c *collector) find(name string) *tracepb.Span {
 }
 
 func TestSpans(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := &collector{}
 	web := httptest.NewServer(c)

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -35,6 +36,7 @@ func eventsStreamInfo(t *testing.T, nc *nats.Conn) (js jetstream.JetStream, info
 }
 
 func TestStorage_EventsLeaveRoomAndStatusWarns(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.StartOne(t, withSmallStore) // only a standalone server's limit is measured
 		replica, nc := serveProcess(t, s.URL()), natstest.Connect(t, s.URL())
@@ -90,6 +92,7 @@ func TestStorage_ASmallAccount(t *testing.T) {
 }
 
 func TestStorage_ASmallClusterOfUnknownSize(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3, natstest.With(func(o *server.Options) { o.JetStreamMaxStore = 64 << 20 }))
 	serveProcess(t, c.URL(), "--replicas", "3")

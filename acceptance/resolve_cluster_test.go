@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -10,12 +8,14 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/functions/resolve/dns/dnstest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 // Two replicas run on three servers, and the server that leads the streams dies.
 func TestResolveOnThreeNodes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	nc := natstest.Connect(t, c.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond))
@@ -54,6 +54,7 @@ func TestResolveOnThreeNodes(t *testing.T) {
 // The resolver is frozen for longer than its term. When it resumes, it must not query DNS beside
 // its successor.
 func TestOneQueryASecond_FrozenLeader(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	n := natstest.Start(t)
 	s := dnstest.Start(t)

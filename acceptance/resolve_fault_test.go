@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/functions/resolve/dns/dnstest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -313,6 +314,7 @@ func TestDefinedAgainDuringDNSQueries(t *testing.T) {
 
 // During a rolling restart of the replicas, no lookup is lost and none omits a backend.
 func TestResolveDuringARollingRestart(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		n := natstest.Start(t)
 		nc := natstest.Connect(t, n.URL())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -67,6 +68,7 @@ func TestLeasesExpireInABucketForSmallRecords(t *testing.T) {
 // stale. Afterwards a renewal succeeds, and a backend that does not renew is listed for one more
 // TTL. This holds whether or not the replicas had already recorded that leases can be renewed.
 func TestLeasesOverAnOutage(t *testing.T) {
+	tier.Slow(t)
 	for name, begin := range outages {
 		for suffix, words := range map[string]int{"": 0, " later": 2} {
 			t.Run(name+suffix, func(t *testing.T) {

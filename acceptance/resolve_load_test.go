@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"muster/functions/resolve/dns/dnstest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 func TestManyRegistrations(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) { manyRegistrations(t, 600) })
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"muster/functions/resolve/dns/dnstest"
 	"muster/internal/network"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -232,6 +233,7 @@ func waitLeader(t *testing.T, since map[*program]int, all ...*program) *program 
 // a second for each name and type, whatever happens to the leader: it is cut off for longer than its
 // term and returns, its successor is killed, and the remaining replica is restarted.
 func TestOneQueryASecond(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		n := natstest.Start(t)
 		nc := natstest.Connect(t, n.URL())

@@ -16,6 +16,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -29,6 +30,7 @@ func (o *syncBuffer) waitText(t *testing.T, text string) {
 const idleScript = `trap 'echo TERM; exit 7' TERM; trap 'echo HUP' HUP; echo $$; while :; do sleep 0.1; done`
 
 func TestRegister(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url := natstest.Start(t).URL()
 	startResolve(t, url, "resolve")

@@ -1,5 +1,3 @@
-//go:build long
-
 package acceptance
 
 import (
@@ -11,6 +9,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/lease"
 	"muster/runtime/natstest"
 )
@@ -18,6 +17,7 @@ import (
 // The backends renew their leases as real programs do, for long enough that the replica rereads its
 // buckets.
 func TestZone_FiveThousandBackends(t *testing.T) {
+	tier.Full(t)
 	const n = 5000
 	url := natstest.Start(t).URL()
 	p := serveProcess(t, url, "resolve", "--dns", "127.0.0.1:0")

@@ -5,11 +5,13 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
 // A hive that claims a hold gets no other service, and cannot renew its lease once the hold has ended.
 func TestServerRestore_HeldBackendEndsWithTheHold(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	hive, operator := c.login("hive:h1"), c.login("operator:alice")

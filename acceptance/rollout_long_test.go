@@ -1,5 +1,3 @@
-//go:build long
-
 package acceptance
 
 import (
@@ -9,16 +7,19 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 func TestRolloutLong_EightHundredHivesUnderKills(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	rollUnderKills(t, 800, 40, 100)
 }
 
 func TestRolloutLong_HundredThousandHives(t *testing.T) {
+	tier.Full(t)
 	const hives = 100_000
 	url := natstest.Start(t).URL()
 	serveProcess(t, url, "declare", "rollout")
@@ -54,6 +55,7 @@ func TestRolloutLong_HundredThousandHives(t *testing.T) {
 // Every report is stale when the server returns. No hive may then be treated as silent and bypass
 // the failure budget.
 func TestRolloutLong_TheServerIsDownUntilReportsAreStale(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	server := natstest.Start(t)
 	serveProcess(t, server.URL(), "declare", "rollout")

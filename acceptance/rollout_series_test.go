@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"muster/internal/agentconfig"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -89,6 +90,7 @@ func (a *fakeFleet) put(bucket, key, value string) {
 }
 
 func TestRollout_ConsecutiveFailuresShareOneBudget(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		a, _ := startSeriesFixture(t, 4, 2, 3, 4, 5)
 		a.roll("v2", webVersion(2), toFail+`,"hives":["h00002"]`, wire.RolloutHalted)
@@ -123,6 +125,7 @@ func TestRollout_ConsecutiveFailuresShareOneBudget(t *testing.T) {
 }
 
 func TestRollout_LaterOneSupersedes(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		a, url := startSeriesFixture(t, 2, 5)
 		const v5, v6 = `{"web":{"state":"up","config":{"v":5}},"db":{"state":"up"}}`, `{"web":{"state":"up","config":{"v":6}},"db":{"state":"up"}}`
@@ -297,6 +300,7 @@ func TestRollout_AnOfflineAgentIsNoCanary(t *testing.T) {
 }
 
 func TestRollout_ManyStartAtOnce(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		const hives = 32
 		a, _ := startSeriesFixture(t, hives)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -21,6 +22,7 @@ func everyFifthBreaks(n int, changed bool, _ time.Duration) string {
 }
 
 func TestRollout_HaltsAndIsResumed(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		var repaired atomic.Bool
 		a, url, _ := startRolloutFixture(t, 40, func(n int, changed bool, age time.Duration) string {
@@ -65,6 +67,7 @@ func TestRollout_HaltsAndIsResumed(t *testing.T) {
 }
 
 func TestRollout_RollbackPreservesOtherChanges(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		a, _, _ := startRolloutFixture(t, 40, everyFifthBreaks)
 		a.request("rollout.start.r", `{"all":true,"agents":{"web":`+webV2+`,"new":{"state":"up"}},
@@ -89,6 +92,7 @@ func TestRollout_RollbackPreservesOtherChanges(t *testing.T) {
 }
 
 func TestRollout_HivesThatFailLateOrFallSilent(t *testing.T) {
+	tier.Slow(t)
 	for name, c := range map[string]struct {
 		trouble, members string
 		after            time.Duration
@@ -110,6 +114,7 @@ func TestRollout_HivesThatFailLateOrFallSilent(t *testing.T) {
 }
 
 func TestRollout_SkipsChangedHivesAndDoesNotWaitForSilentOnes(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		var open atomic.Bool
 		a, _, _ := startRolloutFixture(t, 9, func(n int, changed bool, _ time.Duration) string {
@@ -322,6 +327,7 @@ func rollOverOutage(t *testing.T, outage time.Duration) {
 // TestRolloutsDocument runs the commands of docs/rollouts.md on the hives of muster up. For a
 // watch, it compares only the last line.
 func TestRolloutsDocument(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url, _ := launch(t, "up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", t.TempDir()).waitReady()
 	a := &fakeFleet{t: t, nc: natstest.Connect(t, url)}

@@ -8,11 +8,13 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 func TestRollout_ABrokenHiveKeepsItsSlotWhileItsDeclarationIsUnreadable(t *testing.T) {
+	tier.Slow(t)
 	const changed = `{"agents":{"web":{"state":"up","config":{"v":2}}}}`
 	for name, corrupt := range map[string]string{
 		"record":          `{"agents":null}`,
@@ -58,6 +60,7 @@ func (a *fakeFleet) makeUnreadable(hive string) (repair func()) {
 }
 
 func TestApps_UnreadableDeclaration(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
 		serveProcess(t, url, "declare", "rollout", "app")

@@ -16,6 +16,7 @@ import (
 	"muster/client"
 	"muster/internal/seal"
 	"muster/internal/server/pki"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -105,6 +106,7 @@ func (k *keyedServers) waitLog(p *program, text string) {
 }
 
 func TestServe_SealsOnlyWithTheRightKey(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		k, keyless := startKeyedServers(t)
 		right, rightID := k.newKey()
@@ -155,6 +157,7 @@ func TestServe_SealsOnlyWithTheRightKey(t *testing.T) {
 }
 
 func TestServe_ReplacesALostKey(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	k, keyless := startKeyedServers(t)
 	k.stop(keyless)

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -17,6 +15,7 @@ import (
 
 	"muster/internal/server/audit"
 	"muster/internal/server/users"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -58,6 +57,7 @@ func (c *serverCluster) expectAudit(want ...string) {
 }
 
 func TestServer_Audit(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	binary, c := buildProgram(t, "../internal/testing/bank"), startServerCluster(t, 3)
 	operator, reader := c.login("operator:alice"), c.login("reader:rita")

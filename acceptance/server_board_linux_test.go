@@ -5,9 +5,11 @@ import (
 	"testing"
 
 	"muster/internal/network"
+	"muster/internal/testing/tier"
 )
 
 func TestServer_BoardIsAReaderForListedHosts(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	c.refused(2, "without a scheme or port", c.nodeArgs(0, "--board-hosts", "http://board.example")...)

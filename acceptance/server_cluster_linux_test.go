@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -15,11 +13,13 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 func TestServerCluster_Revoke(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 3)
 	alice, bob, carol, dave := c.login("operator:alice"), c.login("operator:bob"), c.login("operator:carol"), c.login("operator:dave")
@@ -109,6 +109,7 @@ func TestServerCluster_Revoke(t *testing.T) {
 }
 
 func TestServerCluster_NoAcknowledgedChangeIsLost(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 3)
 	operator := c.login("operator")
@@ -148,6 +149,7 @@ func TestServerCluster_NoAcknowledgedChangeIsLost(t *testing.T) {
 
 // A new cluster waits for a node that has the wrong secret, and forms once that is corrected.
 func TestServerCluster_WrongSecret(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 3, nodePorts(t))
 	c.start(0)

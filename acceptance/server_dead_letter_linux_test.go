@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -15,6 +16,7 @@ import (
 // A custom function writes its own dead letters, including headers that name another subject and
 // number. Whoever replays one must send it to that function, and remove no other.
 func TestServer_ReplaysADeadLetterOnlyToItsFunction(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	function, admin := c.connect(c.login("function:ipam")), c.connect(c.admin(0))
@@ -46,6 +48,7 @@ func TestServer_ReplaysADeadLetterOnlyToItsFunction(t *testing.T) {
 }
 
 func TestServer_UserAddWarnsOfTriggerRoles(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	for role, want := range map[string]string{"dead:d": "deprecated", "trigger": "run any command", "reader:r": ""} {
@@ -57,6 +60,7 @@ func TestServer_UserAddWarnsOfTriggerRoles(t *testing.T) {
 }
 
 func TestServer_OperatorsManageDeadLetters(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	operator, reader, admin := c.login("operator:olga"), c.login("reader:rita"), c.connect(c.admin(0))

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -22,6 +20,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -191,6 +190,7 @@ func startOnSmallDisks(t *testing.T, size int) (c *serverCluster, disks []*small
 }
 
 func TestServerDisk_OneNode(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, disks := startOnSmallDisks(t, 1)
 	d := disks[0]
@@ -217,6 +217,7 @@ func TestServerDisk_OneNode(t *testing.T) {
 
 // Opening a stream can need a write, and nats-server deletes the stream if that fails.
 func TestServerDisk_StartWhileFull(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, disks := startOnSmallDisks(t, 1)
 	d := disks[0]
@@ -239,6 +240,7 @@ func TestServerDisk_StartWhileFull(t *testing.T) {
 
 // The full node is the preferred writer, and leads the declarations and the events.
 func TestServerDisk_OneOfThree(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, disks := startOnSmallDisks(t, 3)
 	full := -1
@@ -293,6 +295,7 @@ func TestServerDisk_OneOfThree(t *testing.T) {
 
 // Every node stores the same data, so their disks tend to fill together.
 func TestServerDisk_AllThree(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, disks := startOnSmallDisks(t, 3)
 	operator := c.login("operator")

@@ -1,5 +1,3 @@
-//go:build faults || releases
-
 package acceptance
 
 import (

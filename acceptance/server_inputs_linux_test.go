@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 )
 
 // asUTF16 returns ASCII text as Windows PowerShell saves it.
@@ -16,6 +17,7 @@ func asUTF16(text string) string {
 }
 
 func TestServer_AcceptsReformattedInputFiles(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	c.secret = c.writeFile("secret", asUTF16(`"`+c.must("server", "keygen")+"\"\n"))

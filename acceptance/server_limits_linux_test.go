@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -17,6 +15,7 @@ import (
 
 	"muster/client"
 	"muster/internal/custom"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -80,6 +79,7 @@ func (c *serverCluster) checkFits(limit int64) {
 }
 
 func TestServerLimits_LoweredOnOneNode(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	c.storeSixMB()
@@ -105,6 +105,7 @@ func TestServerLimits_LoweredOnOneNode(t *testing.T) {
 }
 
 func TestServerLimits_LoweredOnThreeNodes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 3)
 	c.storeSixMB()
@@ -124,6 +125,7 @@ func TestServerLimits_LoweredOnThreeNodes(t *testing.T) {
 }
 
 func TestServerLimits_RestoreIntoThreeSmallNodes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	one := startServerCluster(t, 1)
 	one.storeSixMB()
@@ -145,6 +147,7 @@ func TestServerLimits_RestoreIntoThreeSmallNodes(t *testing.T) {
 
 // The bucket is from a release that left it with the default of 1,000 consumers.
 func TestServerLimits_Consumers(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	nc := c.connect(c.admin(0))

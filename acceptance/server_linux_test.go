@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -79,6 +80,7 @@ func checkHidesToken(t *testing.T, p *program, token string) {
 
 // The users of a single node keep working after its --host has changed.
 func TestServer_NewHostName(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	port := nodePorts(t)
 	c := newServerCluster(t, 1, port)
@@ -91,6 +93,7 @@ func TestServer_NewHostName(t *testing.T) {
 }
 
 func TestServer_RefusedTokensAndKeys(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	login := func(token, name string) []string { return []string{"login", token, "--out", c.path(name + ".json")} }
@@ -149,6 +152,7 @@ func checkPublishDenied(t *testing.T, c *serverCluster, context, connectionName,
 }
 
 func TestServer_LeastPrivilege(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	hive, operator := c.login("hive:h1"), c.login("operator:alice")
@@ -202,6 +206,7 @@ func TestServer_LeastPrivilege(t *testing.T) {
 }
 
 func TestServer_OneTokenForManyHosts(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	admin := c.connect(c.admin(0))
@@ -249,6 +254,7 @@ func TestServer_OneTokenForManyHosts(t *testing.T) {
 }
 
 func TestServer_SledsJoinWithTokens(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	for i, serial := range serials(3) {

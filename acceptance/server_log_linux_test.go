@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -9,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -26,6 +25,7 @@ func (p *program) waitWarning(text string) {
 }
 
 func TestServerLog_AHealthyStartHasNoWarnings(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, size := range map[string]int{"one": 1, "three": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -65,6 +65,7 @@ func TestServerLog_AHealthyStartHasNoWarnings(t *testing.T) {
 }
 
 func TestServerLog_TroubleAtTheStartIsLogged(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	// The third node of a new cluster never comes, and the second has a wrong secret.
 	fresh := newServerCluster(t, 3, nodePorts(t))

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -7,10 +5,13 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"muster/internal/testing/tier"
 )
 
 // The nats tool rewrites a context from the fields that it knows.
 func TestServer_LoginAfterTheNATSToolEditedTheContext(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, nats := startServerCluster(t, 1), natsTool(t)
 	run := func(program string, args ...string) string {

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -23,6 +21,7 @@ import (
 
 	"muster/client"
 	"muster/internal/ctxtime"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -113,6 +112,7 @@ func ownsSocket(pid int64, local net.Addr) bool {
 
 // Revoked users stay connected to a node that is cut off, and keep sending while the partition heals.
 func TestServerCluster_RevokeAcrossAPartition(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, network := startPartitionable(t)
 	subjects := map[string]string{ // with a place for a name and a number

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"muster/internal/testing/tier"
 )
 
 // launchWith is like launch, with the given standard input and, unless it is nil, standard output.
@@ -20,6 +22,7 @@ func (c *serverCluster) launchWith(in io.Reader, out io.Writer, args ...string) 
 }
 
 func TestServer_BackupThroughPipes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	createAgent(t, c.connect(c.admin(0)), "h1", "db", "")

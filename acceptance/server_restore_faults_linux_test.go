@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -15,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -22,6 +21,7 @@ import (
 // TestServerRestore_Killed kills the restoring node at each step in turn. Every attempt begins with what
 // the previous one has left. On a busy machine a kill can come too late, and then the data must be complete.
 func TestServerRestore_Killed(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const hives, revisions = 20, 2000
 	file := backUpFleet(t, func(nc *nats.Conn) { storeRevisions(t, nc, hives, revisions) })
@@ -74,6 +74,7 @@ func TestServerRestore_Killed(t *testing.T) {
 
 // A restore that has lost a node says so, because it would otherwise look slow.
 func TestServerRestore_NamesAMissingNode(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	file := backUpFleet(t, func(nc *nats.Conn) { storeRevisions(t, nc, 20, 2000) })
 	c := newServerCluster(t, 3, nodePorts(t))
@@ -91,6 +92,7 @@ func isReady(p *program) bool { return readyLine.MatchString(p.out.String()) }
 
 // A restore onto a full disk says so, frees what it has written, and works once there is room.
 func TestServerRestore_FullDisk(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	file := backUpFleet(t, func(nc *nats.Conn) { uploadRandom(t, nc, 20e6) })
 	c := newServerCluster(t, 1, nodePorts(t))

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -14,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/client"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -21,6 +20,7 @@ import (
 // TestServerRestore_OneIntoThree takes a backup under load, changes the fleet further, and restores
 // the backup into three nodes while the hives keep running.
 func TestServerRestore_OneIntoThree(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	port := nodePorts(t)
 	one := newServerCluster(t, 1, port)
@@ -151,6 +151,7 @@ func TestServerRestore_OneIntoThree(t *testing.T) {
 
 // TestServerRestore_FromOwnNATS moves a fleet from NATS with `muster perms` to `muster server`.
 func TestServerRestore_FromOwnNATS(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	own := startAuthServer(t, "conf", "", "function:all", "operator", "admin", "hive:h1")
 	c := newServerCluster(t, 1, nodePorts(t))
@@ -180,6 +181,7 @@ func TestServerRestore_FromOwnNATS(t *testing.T) {
 
 // A restore that fails halfway never leads to a cluster with half of the data.
 func TestServerRestore_Interrupted(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	createAgent(t, c.connect(c.admin(0)), "h1", "db", "")

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -16,6 +14,7 @@ import (
 	"muster/internal/custom"
 	"muster/internal/reserve"
 	"muster/internal/server/role"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -52,6 +51,7 @@ func fill(t *testing.T, nc *nats.Conn, subject string) {
 
 // All roles fill their streams in the same server, so that their sum is tested too.
 func TestServerRoles_CannotStopChangesOrBackups(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	c.startAll("--max-file-store", fmt.Sprint(rolesStore))
@@ -137,6 +137,7 @@ func TestServerRoles_CannotStopChangesOrBackups(t *testing.T) {
 }
 
 func TestServerRoles_UpgradeCapsStreamsAndKeepsMessages(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	c.startAll("--max-file-store", "32MB")

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -13,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -69,6 +68,7 @@ func (c *serverCluster) sendDuring(context string, nodes []int, timeout time.Dur
 }
 
 func TestServerCluster_RoutesChangesToTheLeader(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 3)
 	operator := c.login("operator")

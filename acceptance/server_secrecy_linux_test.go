@@ -14,6 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -66,6 +67,7 @@ func checkNowhere(t *testing.T, value string, places map[string]string) {
 }
 
 func TestServer_SealsSecretsAndAuthenticatesBackups(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const marked, triggered = "marked-value-0123", "triggered-value-4567"
 	c := startServerCluster(t, 1)

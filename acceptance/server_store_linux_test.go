@@ -12,12 +12,14 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 // TestServer_RefusesWithoutChanges starts stores and backups in ways that would lose data.
 func TestServer_RefusesWithoutChanges(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startServerCluster(t, 1)
 	createAgent(t, c.connect(c.admin(0)), "h1", "web", "")
@@ -78,6 +80,7 @@ func TestServer_RefusesWithoutChanges(t *testing.T) {
 
 // When records have filled the store, a user can still be revoked, and the data backed up.
 func TestServer_FullStore(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	c.start(0, "--max-file-store", "4MB").waitReady()
@@ -96,8 +99,9 @@ func TestServer_FullStore(t *testing.T) {
 	c.asAdmin("backup", c.path("backup"))
 }
 
-// TestServer_RestoresOtherNATS restores a backup of plain NATS. .ci/servers runs it on each release.
+// TestServer_RestoresOtherNATS restores a backup of plain NATS. `.ci/run servers` runs it on each release.
 func TestServer_RestoresOtherNATS(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	own, c := natstest.StartOne(t), newServerCluster(t, 1, nodePorts(t))
 	serveProcess(t, own.URL(), "declare")

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -56,6 +57,7 @@ func (n notified) checkNotReady() {
 
 // An operator starts each node of a new cluster only once systemctl has returned for the one before.
 func TestSystemd_NodesStartInTurn(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 3, nodePorts(t))
 	start := func(i int) notified {
@@ -83,6 +85,7 @@ func TestSystemd_NodesStartInTurn(t *testing.T) {
 }
 
 func TestSystemd_Restore(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	old := startServerCluster(t, 1)
 	old.asAdmin("backup", old.path("backup"))
@@ -96,6 +99,7 @@ func TestSystemd_Restore(t *testing.T) {
 }
 
 func TestSystemd_ServeWaitsForNATS(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := natstest.Reserve(t)
 	n := launchNotified(t, "serve", "--nats", server.URL(), "--http", "127.0.0.1:0")
@@ -107,6 +111,7 @@ func TestSystemd_ServeWaitsForNATS(t *testing.T) {
 
 // The unit gives --listen without a port, so that OPTIONS can choose one with --host.
 func TestSystemd_ListensOnThePortOfHost(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	c.start(0, "--listen", "127.0.0.1").waitReady()
@@ -115,6 +120,7 @@ func TestSystemd_ListensOnThePortOfHost(t *testing.T) {
 
 // The units do not restart after exit code 2, so no fault that may pass by itself must cause it.
 func TestSystemd_ExitCodes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newServerCluster(t, 1, nodePorts(t))
 	node := launchNotified(t, c.nodeArgs(0)...)

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -10,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -17,6 +16,7 @@ import (
 // once. It then checks that nothing acknowledged is missing, that nothing was applied twice, and that
 // the replies are linearizable. SOAK=1h repeats the faults for an hour, in random order.
 func TestClusterFaults(t *testing.T) {
+	tier.Slow(t)
 	soak := soakDuration(t)
 	w := startClusterFaultTest(t)
 	defer w.explainFailure()

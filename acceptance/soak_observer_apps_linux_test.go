@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -10,11 +8,14 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"muster/internal/testing/tier"
 )
 
 // TestObserver_Incidents takes an app with three hives and a budget of one through incidents, while an
 // appJudge watches. The incidents mostly wait, so they all run at once, regardless of -parallel.
 func TestObserver_Incidents(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	var all sync.WaitGroup
 	defer all.Wait()

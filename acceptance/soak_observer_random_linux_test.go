@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -12,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"muster/internal/testing/tier"
 )
 
 // observerSeed returns RAPID_SEED, or a random seed.
@@ -28,6 +28,7 @@ func observerSeed(t *testing.T) uint64 {
 // repairs the app with one good version. It makes one short round. SOAK=20m repeats full rounds for that
 // long, on four fleets at once.
 func TestObserver_RandomIncidents(t *testing.T) {
+	tier.Slow(t)
 	soak, seed := soakDuration(t), observerSeed(t)
 	fleets := []struct{ hives, budget int }{{3, 1}, {3, 1}, {2, 1}, {5, 2}}
 	if soak == 0 {

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -12,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -45,6 +44,7 @@ func (o *observer) finishWith(version string) {
 // TestObserver_RandomChanges makes changes in an order chosen by RAPID_SEED, and then repairs the fleet
 // with one rollout. It makes one short round; SOAK=1h repeats full rounds for an hour.
 func TestObserver_RandomChanges(t *testing.T) {
+	tier.Slow(t)
 	soak, seed := soakDuration(t), observerSeed(t)
 	r := &randomChanges{observer: startObserver(t, 3), random: rand.New(rand.NewPCG(seed, 0)), versions: 1}
 	for end, round := time.Now().Add(soak), 0; !t.Failed() && (round == 0 || time.Now().Before(end)); round++ {

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -12,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -47,6 +46,7 @@ func (o *observer) expectApp(state string, healthy int, versions ...string) {
 // An app takes over agents that were declared by hand. Its versions overlap and fail while replicas die
 // and labels change, and two hives serve throughout.
 func TestObserver_AppFromTakeoverToRemoval(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	o := startObserver(t, 3)
 	stopRequiring := o.requireServing(2)

@@ -1,5 +1,3 @@
-//go:build faults
-
 package acceptance
 
 import (
@@ -13,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -27,6 +26,7 @@ import (
 // RAPID_SEED selects the sequence of faults. By default the seed is random, and is logged. SOAK=1h
 // repeats rounds for an hour.
 func TestRandomFaults(t *testing.T) {
+	tier.Slow(t)
 	soak := soakDuration(t)
 	seed, err := strconv.ParseUint(os.Getenv("RAPID_SEED"), 10, 64)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -113,6 +114,7 @@ func TestTriggersWaitDuringAJetStreamOutage(t *testing.T) {
 // Events and triggers flow while a replica is killed, the durable and the events stream are
 // deleted, and NATS is restarted. Each trigger is applied once, and has its event.
 func TestTriggersSurviveKillsDeletionsAndRestarts(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		replicas := []*program{serveProcess(t, s.URL(), "declare"), serveProcess(t, s.URL(), "declare")}

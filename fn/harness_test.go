@@ -28,6 +28,7 @@ import (
 	"muster/internal/fn/host"
 	"muster/internal/network"
 	"muster/internal/server/builtin"
+	"muster/internal/testing/logs"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -145,10 +146,8 @@ func launch[R any](w *world, f *fn.Function[R], natsContext string) *replica {
 	}()
 	r.stop = func() { cancel(); <-done }
 	w.t.Cleanup(func() {
-		if r.stop(); w.t.Failed() {
-			text := r.log.String()
-			w.t.Log(text[max(len(text)-4000, 0):])
-		}
+		r.stop()
+		logs.Keep(w.t, "a replica", r.log.String())
 	})
 	return r
 }

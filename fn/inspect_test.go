@@ -13,6 +13,7 @@ import (
 
 	"muster/client"
 	"muster/fn"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -36,6 +37,7 @@ func newInspected() *fn.Function[counter] {
 }
 
 func TestInspection_ReaderSeesAFunctionThatIsUpOrDown(t *testing.T) {
+	tier.Slow(t)
 	withUsers(t, func(t *testing.T, u users) {
 		const ip = "10.0.0.7"
 		ctx, r := t.Context(), launch(u.world, newInspected(), u.context("function.count")).waitReady()

@@ -16,6 +16,7 @@ import (
 	"muster/cmd/muster/perms"
 	"muster/fn"
 	"muster/internal/dial"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -91,6 +92,7 @@ func newRelay() *fn.Function[counter] {
 }
 
 func TestFunctionsWorkWithTheirOwnUsers(t *testing.T) {
+	tier.Slow(t)
 	withUsers(t, func(t *testing.T, u users) {
 		operator, _ := u.connect("operator.operator") // it connects before the functions exist
 		reader, _ := u.connect("reader.reader")
@@ -142,6 +144,7 @@ func TestFunctionsWorkWithTheirOwnUsers(t *testing.T) {
 }
 
 func TestFunctionReachesOnlyWhatItWasGranted(t *testing.T) {
+	tier.Slow(t)
 	withUsers(t, func(t *testing.T, u users) {
 		launch(u.world, newCounter("count", nil), u.context("function.count")).waitReady()
 		launch(u.world, newRelay(), u.context("function.relay")).waitReady().stop()
@@ -193,6 +196,7 @@ func TestFunctionReachesOnlyWhatItWasGranted(t *testing.T) {
 }
 
 func TestMissingGrantIsReported(t *testing.T) {
+	tier.Slow(t)
 	withUsers(t, func(t *testing.T, u users) {
 		f := newCounter("count", func(c *fn.Call, _ *counter, _ add) error {
 			c.Send("declare.create", wire.Set{State: wire.Up}, "h1", "a")

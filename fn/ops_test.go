@@ -3,7 +3,6 @@ package fn_test
 import (
 	"errors"
 	"fmt"
-	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,6 +14,8 @@ import (
 	"muster/client"
 	"muster/fn"
 	"muster/internal/dial"
+	"muster/internal/testing/checkout"
+	"muster/internal/testing/tier"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -185,6 +186,7 @@ func TestFieldsOfANewerBuildSurvive(t *testing.T) {
 }
 
 func TestDeletedRecordFreesItsStorage(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newCounter("count", func(c *fn.Call, _ *counter, _ add) error { c.Delete(); return nil }))
 		for _, k := range []string{"gone", "back", "kept"} {
@@ -282,7 +284,7 @@ func TestFunctionStartsBeforeMuster(t *testing.T) {
 }
 
 func TestPackageDoesNotLinkTheServerOrTheBuiltInFunctions(t *testing.T) {
-	out, err := exec.Command("go", "list", "-deps", "muster/fn", "muster/fn/fntest").Output()
+	out, err := checkout.Go("list", "-deps", "muster/fn", "muster/fn/fntest").Output()
 	must(t, err)
 	for _, unwanted := range []string{"nats-io/nats-server", "muster/functions/", "muster/cmd/", "muster/edge/"} {
 		if strings.Contains(string(out), unwanted) {

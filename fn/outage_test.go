@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/internal/testing/banktest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -15,6 +16,7 @@ import (
 // During the outage, sends wait in the outbox and in the triggers stream, some of them applied but
 // not acknowledged. It outlasts the idempotency records of requests and the stream's deduplication.
 func TestTransfersAreExactAcrossAnOutageOfAnHour(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		replicas := []*replica{start(w, banktest.New()), start(w, banktest.New())}
 		load := banktest.StartLoad(t.Context(), natstest.Connect(t, w.server.URL(), nats.MaxReconnects(-1)), time.Second)
@@ -51,6 +53,7 @@ func TestTransfersAreExactAcrossAnOutageOfAnHour(t *testing.T) {
 
 // A trigger from any other publisher would be dead-lettered after 20 deliveries.
 func TestSendsRetryWithoutACount(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newCounter("count", nil))
 		start(w, newForwarder())

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/fn"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -92,6 +93,7 @@ func TestReactionGetsTheEventsOfARecreatedFunction(t *testing.T) {
 
 // A server that loses its latest writes gives their sequences to new events.
 func TestReactionGetsEventsThatReuseSequences(t *testing.T) {
+	tier.Slow(t)
 	for _, added := range []int{4, 5, 6} {
 		inWorld(t, func(t *testing.T, w *world) {
 			start(w, newCounter("count", nil))
@@ -144,6 +146,7 @@ func TestDiscardedEventsAreReported(t *testing.T) {
 }
 
 func TestReactionThatCannotWriteIsReported(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newCounter("count", nil))
 		start(w, newMirror())

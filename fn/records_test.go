@@ -11,6 +11,7 @@ import (
 
 	"muster/fn"
 	"muster/fn/fntest"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -123,6 +124,7 @@ func TestDeepValuesAreRefusedAndBlockNothing(t *testing.T) {
 
 // H6
 func TestActionsCreateNoRecord(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newCounter("count", func(c *fn.Call, _ *counter, in add) error {
 			if c.CancelTimer("none"); in.By > 0 {
@@ -197,6 +199,7 @@ func TestTimeNeverGoesBackForAKey(t *testing.T) {
 }
 
 func TestIdleRecordsExpire(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		build := func() *fn.Function[counter] {
 			f := newCounter("count", nil)
@@ -276,6 +279,7 @@ func secondBuild(withUpgrade bool) *fn.Function[textCounter] {
 
 // H5
 func TestABuildThatCannotReadTheRecordsIsUnhealthy(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		r := start(w, newCounter("count", nil))
 		for i := range 5 {

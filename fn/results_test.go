@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"muster/fn"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -66,6 +67,7 @@ func TestAnEffectReportsItsResultOrItsFinalFailure(t *testing.T) {
 
 // The first replica is cut off while its attempt runs, so both attempts succeed, with different results.
 func TestAnEffectThatRanTwiceHasOneResult(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		var attempts atomic.Int32
 		effect := func(context.Context, add) (sum, error) {
@@ -88,6 +90,7 @@ func TestAnEffectThatRanTwiceHasOneResult(t *testing.T) {
 }
 
 func TestRetriesThatRunOutAreAnUnknownFailure(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, withEffect(time.Second, func(ctx context.Context, _ add) (sum, error) { <-ctx.Done(); return sum{}, ctx.Err() }))
 		trigger(t, w.nc, "count_jobs.with_reply.for.k", "1", `{"op":"work","body":{"by":1},"reply_to":{"failure":"failed"}}`,
@@ -130,6 +133,7 @@ func TestASlowEffectRunsOnce(t *testing.T) {
 }
 
 func TestASendReportsItsReply(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		f := withOutcomes("shop", func(c *fn.Call, _ *counter, in add) error {
 			switch reply := c.ReplyTo("done", "failed"); c.Key {
@@ -176,6 +180,7 @@ func TestASendReportsItsReply(t *testing.T) {
 
 // H4: the old replica is the preferred writer, and gets most of the work that only the new one knows.
 func TestWorkThatABuildDoesNotKnowWaitsForAnother(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		type tagged struct {
 			By  int    `json:"by"`
@@ -249,6 +254,7 @@ func TestAnEffectThatMayHaveHappenedIsNoDefiniteFailure(t *testing.T) {
 }
 
 func TestAFailureLeavesStatusOnceAnotherReplicaHasSucceeded(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		failing := start(w, withEffect(time.Hour, func(context.Context, add) (sum, error) { return sum{}, errors.New("refused") }))
 		w.expect("{}", "count.do.k", by(1))

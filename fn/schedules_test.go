@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"muster/fn"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -18,6 +19,7 @@ func ticking(when string, check func(c *fn.Call) error) *fn.Function[counter] {
 }
 
 func TestEachTickIsAppliedOnce(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		began := time.Now().Truncate(time.Minute).Add(time.Minute)
 		sleepUntil := func(d time.Duration) { time.Sleep(time.Until(began.Add(d))) }
@@ -69,6 +71,7 @@ func TestEachTickIsAppliedOnce(t *testing.T) {
 }
 
 func TestAnEditedScheduleReplacesTheOldOne(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		succeed := func(*fn.Call) error { return nil }
 		r := start(w, ticking("every 2s", succeed))

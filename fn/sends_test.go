@@ -11,6 +11,7 @@ import (
 
 	"muster/fn"
 	"muster/internal/dial"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -54,6 +55,7 @@ func TestSendsReachCustomAndBuiltInFunctions(t *testing.T) {
 
 // A group commit may hold more sends and timers than fit in one atomic batch.
 func TestManyActionsOnOneKey(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newCounter("count", func(c *fn.Call, _ *counter, in add) error {
 			for i := range 100 {
@@ -79,6 +81,7 @@ func TestManyActionsOnOneKey(t *testing.T) {
 }
 
 func TestLoopsEndAsDeadLetters(t *testing.T) {
+	tier.Slow(t)
 	for name, loop := range map[string]func(*fn.Call){
 		"send":     func(c *fn.Call) { c.Send("count.do", add{}, c.Key) },
 		"timer":    func(c *fn.Call) { c.SetTimer("t", 0, "do", add{}) },
@@ -105,6 +108,7 @@ func TestLoopsEndAsDeadLetters(t *testing.T) {
 }
 
 func TestEffectIsRetriedWithOneIDAndDelaysNothingElse(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		var mu sync.Mutex
 		attempts, recovered := map[string]int{}, false
@@ -186,6 +190,7 @@ func TestRepeatedTriggerIsAppliedOnceWithinADay(t *testing.T) {
 // After a day, a send may have lost its idempotency record. A timer needs none, and a trigger that
 // was never delivered cannot have been applied.
 func TestAfterADayOnlyUnknownOutcomesAreDeadLettered(t *testing.T) {
+	tier.Slow(t)
 	idleFor(t, 48*time.Hour, func(w *world) {
 		count, forward := start(w, newScheduler(nil)), start(w, newForwarder())
 		w.expect("value", "count.set.timer", `{"name":"t","millis":60000,"op":"add","by":1}`)
@@ -219,6 +224,7 @@ func TestAfterADayOnlyUnknownOutcomesAreDeadLettered(t *testing.T) {
 }
 
 func TestEffectThatTimesOutStaysInStatus(t *testing.T) {
+	tier.Slow(t)
 	hanging := newCounter("count", func(c *fn.Call, _ *counter, in add) error { c.Effect("mail", in); return nil })
 	fn.Effect(hanging, "mail", func(ctx context.Context, _, _ string, _ add) error { <-ctx.Done(); return ctx.Err() })
 	inWorld(t, func(t *testing.T, w *world) {

@@ -1,5 +1,3 @@
-//go:build long
-
 package fn_test
 
 import (
@@ -10,10 +8,12 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
 func TestSubscribe_OnlyOneFunctionTakesASubject(t *testing.T) {
+	tier.Full(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		old := start(w, subscriber("count", "git.push.*", "in.*"))
 		other := launch(w, subscriber("other", "git.>"), "")

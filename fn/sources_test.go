@@ -19,6 +19,7 @@ import (
 	"muster/fn"
 	"muster/internal/custom"
 	"muster/internal/fn/core"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -104,6 +105,7 @@ func TestSubscribe_AppliesEachMessageOnce(t *testing.T) {
 }
 
 func TestSubscribe_BadMessageBlocksNoOther(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, subscriber("count", "in.*"))
 		bad := [][2]string{
@@ -125,6 +127,7 @@ func TestSubscribe_BadMessageBlocksNoOther(t *testing.T) {
 
 // The replica dies after it has published a trigger, but before it has purged its message.
 func TestSubscribe_SuccessorRepeatsNothing(t *testing.T) {
+	tier.Slow(t)
 	for name, isLate := range map[string]bool{"soon": false, "after the idempotency records": true} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
@@ -170,6 +173,7 @@ func TestSubscribe_SuccessorRepeatsNothing(t *testing.T) {
 }
 
 func TestSubscribe_FullStreamRefusesAndShowsInStatus(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, subscriber("count", "in.*")).stop()
 		stored, body := 0, `{"by":1,"padding":"`+strings.Repeat("x", 200<<10)+`"}`
@@ -203,6 +207,7 @@ func (u users) grant(role string, subjects ...string) {
 }
 
 func TestSubscribe_FollowsTheGrants(t *testing.T) {
+	tier.Slow(t)
 	withUsers(t, func(t *testing.T, u users) {
 		u.grant("publisher:git", "git.push.*", "tick")
 		publisher, _ := u.connect("publisher.git")
@@ -274,6 +279,7 @@ func checkNothingGoesAstray(u users, publisher *nats.Conn) {
 }
 
 func TestCallerReachesOnlyPublicOps(t *testing.T) {
+	tier.Slow(t)
 	withUsers(t, func(t *testing.T, u users) {
 		f := newCounter("count", nil)
 		fn.Read(f, "get", "get", func(_ *fn.Call, c counter, _ none) (counter, error) { return c, nil })
@@ -314,6 +320,7 @@ func TestCallerReachesOnlyPublicOps(t *testing.T) {
 }
 
 func TestSubscribe_ResumesAfterARemovalWhileCutOff(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		r := start(w, subscriber("count", "in.*"))
 		time.Sleep(2 * time.Second)

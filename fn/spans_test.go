@@ -19,6 +19,7 @@ import (
 
 	"muster/fn"
 	"muster/internal/network"
+	"muster/internal/testing/tier"
 )
 
 // receiver is an OTLP receiver for the replicas that start after it.
@@ -77,6 +78,7 @@ type parcel struct {
 }
 
 func TestSpans_FollowARequest(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		var attempts atomic.Int32
 		shop := fn.New[parcel]("shop", "order")

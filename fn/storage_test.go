@@ -17,6 +17,7 @@ import (
 	"muster/internal/custom"
 	"muster/internal/dial"
 	"muster/internal/reserve"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -109,6 +110,7 @@ func (w *world) checkEvents(want uint64) {
 }
 
 func TestABurstWaitsForGrowthAndLosesNoEvent(t *testing.T) {
+	tier.Slow(t)
 	withUsers(t, func(t *testing.T, u users) {
 		launch(u.world, newNotes("count"), u.context("function.count")).waitReady()
 		if b, e := u.usage("KV_muster_fn_count"), u.usage("MUSTER_FN_count"); b.Limit != reserve.FirstBucketLimit || e.Limit != reserve.FirstEventsLimit {
@@ -138,6 +140,7 @@ func (w *world) holdResizeLock() {
 
 // The key's history fits the bucket, so only the events stream calls for growth.
 func TestChangesWaitUntilTheEventsStreamHasGrown(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newNotes("notes"))
 		w.holdResizeLock()
@@ -149,6 +152,7 @@ func TestChangesWaitUntilTheEventsStreamHasGrown(t *testing.T) {
 }
 
 func TestChangesWaitUntilTheBucketHasGrown(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newNotes("notes"))
 		w.holdResizeLock()
@@ -162,6 +166,7 @@ func TestChangesWaitUntilTheBucketHasGrown(t *testing.T) {
 }
 
 func TestFunctionsLeaveSpaceForOtherRecords(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		const storage = 1 << 30
 		node := natstest.StartOne(t, natstest.With(func(o *server.Options) { o.JetStreamMaxStore = storage }))
@@ -194,6 +199,7 @@ func TestFunctionsLeaveSpaceForOtherRecords(t *testing.T) {
 }
 
 func TestAFullBucketStillDeletesAndFiresTimers(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		w.startWithQuota(1 << 20)
 		w.expect("{}", "notes.write.first", ofSize(1), wire.HeaderRequestID, "once")
@@ -289,6 +295,7 @@ func TestAReleasedReplicaGetsItsSpace(t *testing.T) {
 }
 
 func TestWithoutARegistryAFunctionKeepsItsSpaceUsable(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t)
 		w := newWorld(t, node, natstest.Connect(t, node.URL()))

@@ -15,6 +15,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/dial"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -47,6 +48,7 @@ func (w *world) storeTimers() {
 }
 
 func TestReplicaLoadsAllTimersWhateverTheRegistryDoes(t *testing.T) {
+	tier.Slow(t)
 	const config = `jetstream: {}, max_payload: 16384, no_auth_user: any
 		authorization: {users: [{user: any}, {user: old, password: old, permissions: {publish: {deny: "$JS.API.CONSUMER.CREATE.KV_muster_fn_count.>"}}}]}`
 	replies := func(bodies ...string) func(*world) { // to consecutive requests; "" is no reply
@@ -118,6 +120,7 @@ func TestReplicaLoadsAllTimersWhateverTheRegistryDoes(t *testing.T) {
 }
 
 func TestFunctionGetsOnlyItsOwnTimers(t *testing.T) {
+	tier.Slow(t)
 	withUsers(t, func(t *testing.T, u users) {
 		for _, name := range []string{"count", "relay"} {
 			launch(u.world, newCounter(name, nil), u.context("function."+name)).waitReady().stop()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"muster/fn"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -38,6 +39,7 @@ func (w *world) createCounter(key string) {
 }
 
 func TestTimersFireOnceAndOnTime(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newScheduler(nil))
 		start(w, newScheduler(nil))
@@ -66,6 +68,7 @@ func TestTimersFireOnceAndOnTime(t *testing.T) {
 
 // The reply to a cancellation shows whether the timer had fired by then. It must not fire later.
 func TestCancellationRacesWithADueTimer(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newScheduler(nil))
 		start(w, newScheduler(nil)) // until the election, both fire timers
@@ -88,6 +91,7 @@ func TestCancellationRacesWithADueTimer(t *testing.T) {
 }
 
 func TestTimersOutliveTheirReplicas(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		periodic := func(c *fn.Call, r *counter, in add) error {
 			if r.Value++; r.Value < 40 { // more than the hop limit

@@ -7,9 +7,12 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/testing/tier"
 )
 
 func TestTrimmingKeepsTwoRevisionsAndEveryEvent(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newNotes("notes"))
 		start(w, newNotes("notes"))
@@ -38,6 +41,7 @@ func TestTrimmingKeepsTwoRevisionsAndEveryEvent(t *testing.T) {
 }
 
 func TestTrimmingWaitsForTheEventsStream(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		start(w, newNotes("notes"))
 		limitEvents := func(count int64, discard jetstream.DiscardPolicy) {
@@ -61,6 +65,7 @@ func TestTrimmingWaitsForTheEventsStream(t *testing.T) {
 
 // Without trimming, these keys would need five times the quota.
 func TestBusyKeysDoNotFillTheBucket(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		w.startWithQuota(1 << 20)
 		for range 25 {

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -141,6 +142,7 @@ var assumptions = []map[string]assumption{
 }
 
 func TestAssumeOfOneServer(t *testing.T) {
+	tier.Slow(t)
 	for _, list := range assumptions {
 		for name, run := range list {
 			t.Run(name, func(t *testing.T) {

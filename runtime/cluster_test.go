@@ -1,5 +1,3 @@
-//go:build faults
-
 package runtime_test
 
 import (
@@ -7,12 +5,14 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/runtime/store"
 	"muster/wire"
 )
 
 func TestStoreOnCluster(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	p := onNodes(t, 3, c.Node(0).URL(), c.Node(1).URL())
@@ -25,6 +25,7 @@ func TestStoreOnCluster(t *testing.T) {
 }
 
 func TestStoreBucketFullOnCluster(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	bucketFull(t, newRawBucket(t, natstest.StartCluster(t, 3).Node(0).URL(), 3))
 }
@@ -40,6 +41,7 @@ func stopAllBut(c *natstest.Cluster, survivor *natstest.Node) {
 
 // The bucket's leader survives but loses its majority, which takes it some seconds to notice.
 func TestStoreQuorumLoss(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	bucketOf(t, connect(t, c.Node(0).URL(), 3), testBucket)
@@ -79,6 +81,7 @@ func TestStoreQuorumLoss(t *testing.T) {
 // An isolated leader keeps answering for up to 20 s, but the others can elect a new one after 4 s.
 // A read that starts later than that must not succeed.
 func TestStoreRejectsReadsFromAnIsolatedLeader(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const earliestElection = 4 * time.Second
 	c := natstest.StartCluster(t, 3)
@@ -104,6 +107,7 @@ func TestStoreRejectsReadsFromAnIsolatedLeader(t *testing.T) {
 }
 
 func TestStoreBucketDeletedOnCluster(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	l := newProxiedBus(t, natstest.StartCluster(t, 3).Node(0).URL(), 3)
 	bucketDeleted(t, l, func() {
@@ -120,6 +124,7 @@ func TestStoreBucketDeletedOnCluster(t *testing.T) {
 }
 
 func TestMirrorOnAClusterWithoutItsLeader(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	l := newProxiedBus(t, c.Node(0).URL(), 3)
@@ -143,6 +148,7 @@ func TestMirrorOnAClusterWithoutItsLeader(t *testing.T) {
 // An isolated server keeps sending heartbeats with its last known state. They do not prove that the
 // mirror is current.
 func TestMirrorOnAnIsolatedServer(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	l := newProxiedBus(t, c.Node(0).URL(), 3)
@@ -161,6 +167,7 @@ func TestMirrorOnAnIsolatedServer(t *testing.T) {
 }
 
 func TestStoreAppliesOnceAcrossMemberRestarts(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	a := bucketOf(t, connect(t, c.Node(0).URL(), 3), testBucket)
@@ -177,6 +184,7 @@ func TestStoreAppliesOnceAcrossMemberRestarts(t *testing.T) {
 }
 
 func TestAssumeOfThreeServers(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r := newRawBucket(t, natstest.StartCluster(t, 3).Node(0).URL(), 3)
 	r.firstWrite(t)

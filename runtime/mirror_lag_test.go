@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -20,6 +21,7 @@ import (
 
 // The server sends the whole bucket faster than the mirror decodes it.
 func TestMirrorOfALargeBucket(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		l := newProxiedBus(t, natstest.Start(t).URL(), 1)
 		js := jetStream(t, l.operator)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/runtime/store"
 	"muster/wire"
@@ -12,7 +13,10 @@ import (
 
 // The conformance suite holds every implementation of store.Log to the same contract.
 func TestStoreInMemory(t *testing.T) { conform(t, synctest.Test, inMemory) }
-func TestStoreOnServer(t *testing.T) { conform(t, natstest.FakeTime, onServer) }
+func TestStoreOnServer(t *testing.T) {
+	tier.Slow(t)
+	conform(t, natstest.FakeTime, onServer)
+}
 
 // A conformance case uses its own key, because the cases share one bucket on a cluster.
 type conformance map[string]func(t *testing.T, p *bucketFixture, key string)

@@ -157,7 +157,7 @@ func TestAsyncAPI(t *testing.T) {
 	if problems := validateAsyncAPI(doc); len(problems) > 0 {
 		t.Errorf("not AsyncAPI 3.0.0:\n%s", strings.Join(problems, "\n"))
 	}
-	if path := os.Getenv("ASYNCAPI_SCHEMA"); path != "" { // the published one, which .ci/asyncapi fetches
+	if path := os.Getenv("ASYNCAPI_SCHEMA"); path != "" { // the published one, which .ci/run fetches
 		schema, err := jsonschema.NewCompiler().Compile(path)
 		if err != nil {
 			t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -18,6 +19,7 @@ import (
 // A terminal that closes breaks the daemon's log and sends SIGHUP. The daemon must survive the
 // first, and shut down cleanly on the second.
 func TestDaemon_StopsGracefullyWhenItsTerminalCloses(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	// Under nohup the children would inherit an ignored SIGHUP. A handled signal is reset by exec.
 	hangups := make(chan os.Signal, 1)

@@ -15,6 +15,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
 	"muster/functions/declare/census"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -29,6 +30,7 @@ func expectTable(t *testing.T, r clitest.Result, rows ...string) {
 }
 
 func TestHiveList_ShowsEveryState(t *testing.T) {
+	tier.Slow(t)
 	t.Setenv("COLUMNS", "300")
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
@@ -73,6 +75,7 @@ func TestHiveList_ShowsEveryState(t *testing.T) {
 }
 
 func TestHiveList_DeadHivesAreShownAndCanBeRemoved(t *testing.T) {
+	tier.Slow(t)
 	t.Setenv("COLUMNS", "300")
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()

@@ -13,6 +13,7 @@ import (
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/connection"
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -45,6 +46,7 @@ func TestOps_Examples(t *testing.T) {
 }
 
 func TestComplete(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		url := natstest.Start(t).URL()
 		muster.Serve(t, url)

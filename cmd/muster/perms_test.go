@@ -14,6 +14,7 @@ import (
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/connection"
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -21,6 +22,7 @@ import (
 // `nats micro ls` sends one request, and every service instance replies to the same inbox. All
 // replies must be permitted, even when several services share a connection.
 func TestPerms_DiscoveryListsEveryService(t *testing.T) {
+	tier.Slow(t)
 	for _, format := range []string{"conf", "jwt"} {
 		t.Run(format, func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {

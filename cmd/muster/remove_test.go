@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/cmd/muster/cli"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -22,6 +23,7 @@ func report(t *testing.T, nc *nats.Conn, hive string, revision int, state wire.S
 }
 
 func TestDeclareRemove_WaitsForTheDestruction(t *testing.T) {
+	tier.Slow(t)
 	for name, c := range map[string]struct {
 		flags    []string
 		confirms bool

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"muster/internal/testing/tier"
 )
 
 // TestHooks takes an agent through its lifecycle with each hook, against the fake commands in
@@ -15,6 +17,7 @@ import (
 // image of each start to the file "starts". Every change runs twice, to check that it is
 // idempotent.
 func TestHooks(t *testing.T) {
+	tier.Slow(t)
 	here, err := os.Getwd()
 	if err != nil {
 		t.Fatal(err)

@@ -1,5 +1,3 @@
-//go:build packages
-
 package main
 
 import (
@@ -17,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/checkout"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -38,7 +38,7 @@ func sh(t *testing.T, dir, script string, args ...string) string {
 func clone(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	sh(t, "../..", `git init -q --bare "$1/origin"
+	sh(t, checkout.Root(), `git init -q --bare "$1/origin"
 		origin() { git --git-dir="$dir/origin" --work-tree=. -c user.name=test -c user.email=test@localhost "$@"; }
 		dir=$1; origin add -A; origin commit -qm all; origin tag v2.3.4-rc.1
 		git clone -q "file://$1/origin" "$1/clone"`, dir)
@@ -46,6 +46,7 @@ func clone(t *testing.T) string {
 }
 
 func TestPackages(t *testing.T) {
+	tier.Full(t)
 	dist := t.TempDir()
 	t.Chdir(clone(t))
 	if err := pack(dist, strings.Split(*archs, ","), defaultMaintainer); err != nil {
@@ -73,6 +74,7 @@ func TestPackages(t *testing.T) {
 }
 
 func TestGoInstall(t *testing.T) {
+	tier.Full(t)
 	bin := t.TempDir()
 	sh(t, clone(t), `GOBIN=$1 go install ./cmd/muster; rm -rf "$PWD"`, bin)
 	smokeTest(t, t.TempDir(), nil, filepath.Join(bin, "muster"), true)

@@ -1,5 +1,3 @@
-//go:build packages
-
 package main
 
 import (
@@ -10,11 +8,16 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"muster/internal/testing/checkout"
+	"muster/internal/testing/tier"
 )
 
 // TestSystems type-checks what docs/install.md says compiles on other systems. That takes seconds,
 // whereas cross-compiling takes minutes.
 func TestSystems(t *testing.T) {
+	tier.Slow(t)
+	t.Chdir(checkout.Root())
 	for system, packages := range map[string]string{
 		"linux/arm64":   "muster/cmd/muster",
 		"darwin/arm64":  "muster/cmd/muster",

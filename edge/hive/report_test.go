@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"muster/internal/testing/tier"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -118,6 +119,7 @@ func (b buckets) last() (r wire.Report) {
 
 // Every failure is reported, although the commands' output together exceeds the maximum payload.
 func TestHive_ShortensErrorsToFitTheReport(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.MaxPayload(64<<10))
 		b := openBuckets(t, node.URL())
@@ -136,6 +138,7 @@ func TestHive_ShortensErrorsToFitTheReport(t *testing.T) {
 
 // A declaration written by hand may hold more agents than a report can.
 func TestHive_ReportsWithoutAgentsThatDoNotFit(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.MaxPayload(64<<10))
 		b := openBuckets(t, node.URL())

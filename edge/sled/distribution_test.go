@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/join/quorum"
+	"muster/internal/testing/property"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -272,7 +273,7 @@ func (m *fakeMember) executeStep(s step) (wire.Identity, error) {
 // With any lost, late or rejected requests and wiped members: once every member has acked, all hold
 // all keys, unless one was wiped; and once all members reply, all ack.
 func TestDistribution_Property(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(3, 6).Draw(t, "members")
 		p := newTestDistribution(n)
 		sims := map[wire.Baseboard]*fakeMember{}

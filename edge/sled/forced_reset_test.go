@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"muster/functions/join/quorum"
+	"muster/internal/testing/tier"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -18,6 +19,7 @@ import (
 // the unreachable coordinator are lost, or the runtime drops them as expired, except that the
 // reconfigure request arrives late.
 func TestForcedReset_CoordinatorIsUnreachableAtAnyStep(t *testing.T) {
+	tier.Slow(t)
 	const steps = 6
 	for leaves := range steps {
 		for back := leaves + 1; back <= steps; back++ {

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/join/quorum"
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -40,7 +40,7 @@ func TestTransitions_Property(t *testing.T) {
 	for i, d := range deals {
 		prepares[i] = c.prepare(d, me)
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		cur := c.fresh(me)
 		configs := map[uint64]quorum.Configuration{}
 		for range rapid.IntRange(1, 30).Draw(t, "requests") {

@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -26,7 +27,7 @@ func trialRequest(generation, back uint64, until wire.SledClock) wire.SledNetwor
 // back.
 func TestTrial_Property(t *testing.T) {
 	begin := must(t)(member(t).setNetwork(networkRequest(1), true))
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		s, now := begin, wire.SledClock{Process: "p"}
 		sent, ends := []wire.SledNetworkConfig{networkRequest(1)}, map[uint64]wire.SledClock{}
 		highest, confirmed, acked := uint64(1), uint64(1), uint64(1)

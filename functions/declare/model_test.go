@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -47,7 +48,7 @@ func (m *model) change(want map[string]wire.State, create bool, ifRevision *uint
 
 // Each reply to a random sequence of requests, and the view after it, must equal the model's.
 func TestModel_Property_RepliesMatchTheModel(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		r := newFixture()
 		m := &model{agents: map[string]wire.State{}}
 		for range rapid.IntRange(1, 25).Draw(rt, "requests") {

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -171,7 +172,7 @@ var (
 )
 
 func TestSize_Property_IsAnUpperBoundOfEveryWrittenRecord(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		record := anyRecord.Draw(t, "record")
 		d, err := decodeDocument([]byte(record))
 		if err != nil {

@@ -10,14 +10,14 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
 const strictConfig = `{"command":["x"],"check":{"command":["y"],"strict":true}}`
 
 func TestFleet_AgreesWithStatusAfterAnyWrites(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		r, age := newFixture(), time.Duration(0)
 		r.now = func() time.Time { return time.Now().Add(age) }
 		all := newFleetIndex(Deps{Wanted: r.wantedLog, Reported: r.reportedLog, Now: r.now})

@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
 	"muster/runtime"
 	"muster/runtime/store"
 	"muster/wire"
@@ -126,7 +127,7 @@ func TestUndo(t *testing.T) {
 // that change was a create, a destroy or a removal. Undo never modifies an agent that was changed
 // later, never revives a destroyed agent, and never destroys one.
 func TestUndo_Properties(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		r, past := newFixture(), []*document{codec.New()} // by revision
 		pick := func(of ...string) string { return rapid.SampledFrom(of).Draw(rt, "of") }
 		for range 30 {

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"muster/internal/testing/tier"
 )
 
 func mustParse(t *testing.T, text string) Schedule {
@@ -64,6 +66,7 @@ func TestNext(t *testing.T) {
 
 // The model is a daemon that wakes every quarter of an hour and remembers the latest wall clock time.
 func TestNext_AgreesWithADaemon(t *testing.T) {
+	tier.Slow(t)
 	const step = 15 * time.Minute
 	for _, zone := range []string{"Europe/Berlin", "Australia/Lord_Howe", "America/Santiago", "Africa/Casablanca"} {
 		for _, fields := range []string{"15,45 0-2,23 * * *", "0 2 * * 0", "45 * * * *", "0 */2 * * *"} {

@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -89,7 +89,7 @@ func TestSettle_RefusesWithACommandThatKeepsTheOtherGrants(t *testing.T) {
 }
 
 func TestRecord_Properties(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		r, digests := &Record{}, map[int]string{}
 		t.Repeat(map[string]func(*rapid.T){
 			"deploy":    func(t *rapid.T) { r.Deploy(digest(rapid.IntRange(1, 9).Draw(t, "module")), "", time.Time{}) },

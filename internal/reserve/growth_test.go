@@ -5,6 +5,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 	"pgregory.net/rapid"
+
+	"muster/internal/testing/property"
 )
 
 func newFunction() Function {
@@ -59,7 +61,7 @@ func TestWhole_IsWhatAReleasedFunctionGets(t *testing.T) {
 // 200 functions start in the default storage, and then fill whatever they get, in any order.
 func TestWithin_GrowthLeavesAFifth(t *testing.T) {
 	const storage = 10 * gb
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		reserved, all := builtIn(storage).Reserved(), make([]Function, 200)
 		for i := range all {
 			if !Admits(storage, reserved) {

@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/internal/custom"
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -30,7 +30,7 @@ func TestFit_Events(t *testing.T) {
 }
 
 func TestFit_KeepsAllDataWithinTheStorage(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		names := []string{wire.StreamEvents}
 		for i := range rapid.IntRange(0, 40).Draw(t, "functions") {
 			names = append(names, wire.BucketStream(custom.Bucket(fmt.Sprint("f", i))), custom.EventStream(fmt.Sprint("f", i)))

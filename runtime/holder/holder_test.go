@@ -9,7 +9,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 )
 
 // simulation runs several replicas in fixed time steps. A heartbeat arrives within one step.
@@ -202,7 +203,8 @@ func TestHolder_Busy(t *testing.T) {
 // After any sequence of faults, two or more replicas converge on one holder, which consumes all
 // triggers. A lone replica consumes them too.
 func TestHolder_ConvergesOnOneHolder(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	tier.Slow(t)
+	property.Check(t, func(t *rapid.T) {
 		losses := true
 		w := &simulation{lose: func() bool { return losses && rapid.IntRange(0, 9).Draw(t, "lost") == 0 }}
 		w.start()

@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime"
 	"muster/runtime/index"
 	"muster/runtime/natstest"
@@ -132,6 +133,7 @@ func (r *fixture) check(after string) {
 }
 
 func TestSync_MatchesTheBucket(t *testing.T) {
+	tier.Slow(t)
 	for name, c := range map[string]struct {
 		bucket spec.BucketSpec
 		spoil  func([]wire.Revision) ([]wire.Revision, error)

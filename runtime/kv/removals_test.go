@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 )
 
 func TestRemovals(t *testing.T) {
@@ -52,7 +52,7 @@ func TestRemovals(t *testing.T) {
 // For any sequence of operations, a removal that produced no message is never reported as
 // explained.
 func TestRemovals_SilentRemovalsAreNeverExplained(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		const depth = 3
 		held := map[string]uint64{}
 		last, hidden := uint64(0), map[string]bool{} // keys purged without a message, and not written since

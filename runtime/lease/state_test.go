@@ -6,7 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -38,7 +38,7 @@ func (n *fakeRegistry) do(r request) error {
 // After any sequence of desired states, lost messages, expiries and takeovers, the stored leases
 // converge on exactly the desired one.
 func TestState_ConvergesOnTheDesiredLease(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s, n, now := state{renewInterval: time.Second, mayTakeOver: rapid.Bool().Draw(t, "program")}, fakeRegistry{held: map[string]string{}}, time.Unix(0, 0)
 		backends, granted := []Backend{{}, {"web", "a:1"}, {"web", "b:1"}, {"api", "a:1"}}, !s.mayTakeOver
 		if s.mayTakeOver {

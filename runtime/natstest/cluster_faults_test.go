@@ -1,5 +1,3 @@
-//go:build faults
-
 package natstest
 
 import (
@@ -10,9 +8,12 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/testing/tier"
 )
 
 func TestCluster(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	began := time.Now()
 	c := StartCluster(t, 3, MaxPayload(8192))
@@ -78,6 +79,7 @@ func clusterWithBucket(t *testing.T) (*Cluster, jetstream.KeyValue) {
 }
 
 func TestCluster_stopsWithoutAMajority(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, kv := clusterWithBucket(t)
 	leader := c.StreamLeader("KV_b")
@@ -101,6 +103,7 @@ func TestCluster_stopsWithoutAMajority(t *testing.T) {
 }
 
 func TestCluster_allRestarted(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, kv := clusterWithBucket(t)
 	eventuallyPut(t, kv, "k", "last")
@@ -117,6 +120,7 @@ func TestCluster_allRestarted(t *testing.T) {
 }
 
 func TestCluster_jetStreamOutageOnOneNode(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, kv := clusterWithBucket(t)
 	leader := c.StreamLeader("KV_b")

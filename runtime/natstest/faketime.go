@@ -41,7 +41,7 @@ import (
 // the servers need real sockets. FakeTime then calls t.Parallel and runs test in real time.
 func FakeTime(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
-	if serverCount > 1 || defaultRelease != "" {
+	if serverCount() > 1 || defaultRelease() != "" {
 		t.Parallel()
 		test(t)
 		return

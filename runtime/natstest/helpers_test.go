@@ -3,6 +3,7 @@ package natstest
 import (
 	"context"
 	"fmt"
+	"os"
 	"runtime"
 	"testing"
 	"time"
@@ -18,7 +19,14 @@ import (
 const waitTimeout = 60 * time.Second
 
 // These tests choose their own number of servers, so they ignore NATSTEST_SERVERS.
-func init() { serverCount = 1 }
+func init() { setServerCount("1") }
+
+// setServerCount sets NATSTEST_SERVERS. Unlike t.Setenv, it lets the test become parallel afterwards.
+func setServerCount(count string) {
+	if err := os.Setenv("NATSTEST_SERVERS", count); err != nil {
+		panic(err)
+	}
+}
 
 // ensureBucket returns the named KV bucket, creating it if it does not exist.
 func ensureBucket(t *testing.T, nc *nats.Conn, name string, replicas int) jetstream.KeyValue {

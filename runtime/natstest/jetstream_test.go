@@ -10,6 +10,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/testing/tier"
 )
 
 func TestJetStream_disableAndEnable(t *testing.T) {
@@ -52,6 +54,7 @@ func TestJetStream_disableAndEnable(t *testing.T) {
 // This test is meant for the race detector: toggling JetStream under load must not cause a data
 // race.
 func TestJetStream_disableAndEnableUnderLoad(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	n := Start(t)
 	kv := ensureBucket(t, Connect(t, n.URL()), "b", 1)

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"muster/internal/network"
+	"muster/internal/testing/logs"
 )
 
 // startTimeout bounds the wait for a server to accept connections. Startup usually takes
@@ -71,8 +72,8 @@ func StartOne(t testing.TB, opts ...Option) *Node {
 // test clients that start before their server.
 func Reserve(t testing.TB, opts ...Option) *Node {
 	t.Helper()
-	if serverCount > 1 {
-		return reserveClusterAsNode(t, serverCount, opts)
+	if serverCount() > 1 {
+		return reserveClusterAsNode(t, serverCount(), opts)
 	}
 	return reserveOne(t, opts)
 }
@@ -83,7 +84,7 @@ func reserveOne(t testing.TB, opts []Option) *Node {
 	n := newNode(t, "natstest", func() (*server.Options, error) {
 		return baseOptions("natstest", opts), nil
 	})
-	n.release = defaultRelease
+	n.release = defaultRelease()
 	return n
 }
 
@@ -102,17 +103,15 @@ func StartConfig(t testing.TB, file string) *Node {
 	return n
 }
 
-// newNode returns a stopped node. When the test ends, the node is stopped, and its recent errors
-// are logged if the test has failed.
+// newNode returns a stopped node. When the test ends, the node is stopped, and its log is
+// kept if the test has failed.
 func newNode(t testing.TB, name string, newOptions func() (*server.Options, error)) *Node {
 	t.Helper()
 	n := &Node{t: t, name: name, port: reservePort(t), newOptions: newOptions, dir: storeDir(t)}
 	t.Cleanup(func() {
 		n.Stop()
 		releasePort(n.port)
-		if text := n.log.recentErrors(); t.Failed() && text != "" {
-			t.Logf("errors logged by server %s:\n%s", n.name, text)
-		}
+		logs.Keep(t, "nats-server "+n.name, n.log.text())
 	})
 	return n
 }

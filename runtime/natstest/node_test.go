@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/network"
+	"muster/internal/testing/tier"
 )
 
 func TestStart(t *testing.T) {
@@ -160,6 +161,7 @@ func TestStartConfig(t *testing.T) {
 }
 
 func TestStart_failures(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	wrong := filepath.Join(t.TempDir(), "wrong.conf")
 	if err := os.WriteFile(wrong, []byte("jetstream { stor_dir: x }"), 0o600); err != nil {

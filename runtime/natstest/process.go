@@ -169,8 +169,7 @@ func permissionsConfig(p *server.Permissions) map[string]any {
 	return out
 }
 
-// logWriter receives the standard error of a server process. It records errors and fatal errors in
-// log and discards all other lines.
+// logWriter receives the standard error of a server process. It records each line in log.
 type logWriter struct {
 	log         *serverLog
 	mu          sync.Mutex
@@ -194,8 +193,8 @@ func (l *logWriter) Write(b []byte) (int, error) {
 				cause = syscall.EADDRINUSE // Node.Up retries the start if the log shows that the address is in use
 			}
 			l.log.Fatalf("%s (%v)", line, cause)
-		case strings.Contains(line, "[ERR]"):
-			l.log.Errorf("%s", line)
+		default:
+			l.log.add(line)
 		}
 	}
 }

@@ -17,8 +17,7 @@ import (
 var Releases = []string{"2.12.1", "2.14", "2.15"}
 
 // latestPatch maps a minor release to the patch version that tests run for it. The map is updated
-// manually. The script .ci/servers searches this file for quoted versions in order to prebuild
-// them.
+// manually.
 var latestPatch = map[string]string{
 	"2.11": "2.11.17", // unsupported; for tests of a server that is too old
 	"2.12": "2.12.15",
@@ -37,12 +36,12 @@ var latestPatch = map[string]string{
 //
 // The go command fetches the server from the module proxy, builds it and caches the binary. The
 // first use of a version takes about 30 s of CPU time, and later uses take a second. That is too
-// slow for "go test ./...", so the script .ci/servers runs these tests separately:
+// slow for "go test ./...", so only ".ci/run full" runs these tests:
 //
-//   - A test that must pass on every release calls [Start]. Add it to the list in .ci/servers, which
+//   - A test that must pass on every release calls [Start]. Add it to the step "servers" in .ci/steps, which
 //     runs it once per release by setting NATSTEST_RELEASE.
-//   - A test of a specific release, or of an upgrade, calls StartRelease from a file with the
-//     "releases" build tag. To run such a test directly, use "go test -tags releases".
+//   - A test of a specific release, or of an upgrade, calls StartRelease in the full tier
+//     (TEST_TIER=full).
 func StartRelease(t testing.TB, release string, opts ...Option) *Node {
 	t.Helper()
 	n := reserveOne(t, opts) // allocates the address and data directory, but starts no server yet
@@ -51,9 +50,9 @@ func StartRelease(t testing.TB, release string, opts ...Option) *Node {
 	return n
 }
 
-// defaultRelease is the release that [Start], [StartOne] and [Reserve] use for a single server. If
+// defaultRelease returns the release that [Start], [StartOne] and [Reserve] use for a single server. If
 // it is empty, they use the server that is compiled into the test binary.
-var defaultRelease = os.Getenv("NATSTEST_RELEASE")
+func defaultRelease() string { return os.Getenv("NATSTEST_RELEASE") }
 
 // Become sets the nats-server release that the node runs from its next start on. The stored data is
 // retained, so Become followed by [Node.Restart] simulates an upgrade or downgrade.

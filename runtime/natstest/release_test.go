@@ -1,5 +1,3 @@
-//go:build releases
-
 package natstest
 
 import (
@@ -8,10 +6,13 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+
+	"muster/internal/testing/tier"
 )
 
 // A server of another release supports the same operations as the compiled-in server.
 func TestStartRelease(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	for _, release := range append([]string{"2.11"}, Releases...) {
 		t.Run(release, func(t *testing.T) {

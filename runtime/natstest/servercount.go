@@ -11,12 +11,12 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// serverCount is the number of NATS servers behind the [Node] that [Start] and [Reserve] return.
+// serverCount returns the number of NATS servers behind the [Node] that [Start] and [Reserve] return.
 // NATSTEST_SERVERS sets it for the whole test run, so that the same tests run unchanged against a
 // single server and against a cluster.
-var serverCount = serverCountFromEnv()
-
-func serverCountFromEnv() int {
+//
+// Each call reads the variable, because Go's test cache notices only what a running test reads.
+func serverCount() int {
 	text := os.Getenv("NATSTEST_SERVERS")
 	if text == "" {
 		return 1

@@ -1,5 +1,3 @@
-//go:build faults
-
 package natstest
 
 import (
@@ -7,14 +5,17 @@ import (
 	"testing"
 
 	"github.com/nats-io/nats.go"
+
+	"muster/internal/testing/tier"
 )
 
-// With serverCount set to 3, the Node that Reserve returns is a cluster that behaves like one
+// With NATSTEST_SERVERS=3, the Node that Reserve returns is a cluster that behaves like one
 // server.
 func TestClusterAsOneNode(t *testing.T) {
-	serverCount = 3 // set before parallel tests start
+	tier.Slow(t)
+	setServerCount("3") // set before parallel tests start
 	n := Reserve(t)
-	serverCount = 1
+	setServerCount("1")
 	t.Parallel()
 	n.Up()
 	if peers := n.cluster.nodes; len(peers) != 3 {

@@ -4,14 +4,15 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"time"
 )
 
 // serverLog is the server.Logger of a test server. It prints nothing. It retains the most recent
-// errors, which are shown if the test fails, and the fatal error of a failed start.
+// lines, which are kept if the test fails, and the fatal error of a failed start.
 type serverLog struct {
-	mu     sync.Mutex
-	errors []string // the last maxErrorLines errors, oldest first
-	fatal  error    // the first fatal error since clearFatal, or nil
+	mu    sync.Mutex
+	lines []string // the last maxLogLines lines, oldest first
+	fatal error    // the first fatal error since clearFatal, or nil
 }
 
 // fatalError is a fatal log message. It wraps the last error among the message's arguments, so that
@@ -24,19 +25,20 @@ type fatalError struct {
 func (e *fatalError) Error() string { return e.text }
 func (e *fatalError) Unwrap() error { return e.cause }
 
-const maxErrorLines = 20
+const maxLogLines = 10_000
 
-func (l *serverLog) Noticef(string, ...any) {}
-func (l *serverLog) Warnf(string, ...any)   {}
-func (l *serverLog) Debugf(string, ...any)  {}
-func (l *serverLog) Tracef(string, ...any)  {}
+func (l *serverLog) Noticef(format string, v ...any) { l.add("[INF] " + fmt.Sprintf(format, v...)) }
+func (l *serverLog) Warnf(format string, v ...any)   { l.add("[WRN] " + fmt.Sprintf(format, v...)) }
+func (l *serverLog) Errorf(format string, v ...any)  { l.add("[ERR] " + fmt.Sprintf(format, v...)) }
+func (l *serverLog) Debugf(string, ...any)           {}
+func (l *serverLog) Tracef(string, ...any)           {}
 
-func (l *serverLog) Errorf(format string, v ...any) {
+func (l *serverLog) add(line string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.errors = append(l.errors, fmt.Sprintf(format, v...))
-	if len(l.errors) > maxErrorLines {
-		l.errors = l.errors[1:]
+	l.lines = append(l.lines, time.Now().UTC().Format("15:04:05.000 ")+line)
+	if len(l.lines) > maxLogLines {
+		l.lines = l.lines[1:]
 	}
 }
 
@@ -71,9 +73,9 @@ func (l *serverLog) fatalErr() error {
 	return l.fatal
 }
 
-// recentErrors returns the retained errors, one per line.
-func (l *serverLog) recentErrors() string {
+// text returns the retained lines.
+func (l *serverLog) text() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return strings.Join(l.errors, "\n")
+	return strings.Join(l.lines, "\n")
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 )
 
 type textLine struct {
@@ -58,7 +58,7 @@ func TestShorten(t *testing.T) {
 // For any texts, the message ends up within its limit if that is possible, and keeps all its lines.
 // A message that fits is unchanged. The longest texts are truncated to a common length.
 func TestShorten_Property(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		texts := rapid.OneOf(rapid.String(), rapid.StringN(0, 300, -1), rapid.StringOf(rapid.SampledFrom([]rune("a\"\\\n\x00\x1f\x7f<é€😀\u2028\ufffd"))))
 		lines := map[string]textLine{}
 		for name, text := range rapid.MapOfN(rapid.StringMatching(`[a-z]{1,3}`), texts, 0, 20).Draw(t, "texts") {

@@ -6,7 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 )
 
 // simulation models a process, its NATS server and the messages in flight, in steps of 10 ms.
@@ -76,7 +76,7 @@ func (l *simulation) run(process, server bool, readDelay time.Duration) (handled
 // For any stalls of the process and the server, no message counts as much newer than it is, and
 // messages that arrive outside a stall count as new.
 func TestDetector_NeverUnderestimatesAge(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		l := &simulation{detector: newDetector(0)}
 		healthySince := time.Duration(0)
 		for i := range 8 {
@@ -106,7 +106,7 @@ func TestDetector_NeverUnderestimatesAge(t *testing.T) {
 
 // A process detects its own stall, even one that is too short for its server to notice.
 func TestDetector_DetectsProcessStallWithoutAPing(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		l := &simulation{detector: newDetector(0)}
 		runPhase := func(name string, process bool, most int) {
 			for range rapid.IntRange(1, most).Draw(t, name) {

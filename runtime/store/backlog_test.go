@@ -11,6 +11,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -18,7 +20,7 @@ import (
 // No permitted write puts the key more than maxBacklog revisions ahead of the consumer.
 func TestBacklog_NeverHidesAnUnreadRevision(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		type replica struct {
 			unread backlog
 			known  uint64 // the value of taken at its last refresh
@@ -161,6 +163,7 @@ func (a *refreshCountingLog) LookTaken(urgent bool) <-chan struct{} {
 // Two replicas alternately write a key in a busy bucket. Each counts all of the other's writes,
 // without an urgent refresh.
 func TestBacklog_IsTrackedAcrossConflicts(t *testing.T) {
+	tier.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		log := &refreshCountingLog{stalledConsumerLog: stalledConsumerLog{NewMemory("b")}}
 		replicas := []*Store[*string]{New(log, textCodec, Config{}), New(log, textCodec, Config{})}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -55,6 +56,7 @@ func appendOne(doc *string, _ uint64) (bool, error) { *doc += "1"; return true, 
 // Far more callers than the server can serve in time get Busy and no other error. The server stays
 // fully used, and only the acknowledged changes are stored.
 func TestOverload_ExcessWritesGetBusy(t *testing.T) {
+	tier.Slow(t)
 	for _, timeout := range []time.Duration{time.Second, 4 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			const perWrite, duration = 10 * time.Millisecond, 20 * time.Second

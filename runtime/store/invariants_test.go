@@ -11,7 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/runtime/store"
 	"muster/wire"
 )
@@ -139,7 +139,7 @@ func (w *simulation) finish(t rapid.TB) {
 //   - Every request ends.
 func TestInvariants(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		rapid.SyncTest(rt, func(rt *rapid.T) {
 			w := newSimulation()
 			steps := rapid.IntRange(5, 40).Draw(rt, "steps")

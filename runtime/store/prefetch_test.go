@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"muster/internal/testing/property"
 )
 
 // countingLog counts the calls to At and After.
@@ -30,7 +32,7 @@ func (l *countingLog) After(ctx context.Context, key string, rev uint64) (Revisi
 // revision is read once, unless one was written manually.
 func TestReadAhead_YieldsTheSameHistory(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		ctx, log, manual := t.Context(), &countingLog{Memory: NewMemory("b")}, rapid.Bool().Draw(t, "manual")
 		s := New(log.Memory, textCodec, Config{})
 		gaps := rapid.SliceOfN(rapid.IntRange(0, 40), 1, 100).Draw(t, "gaps")

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -139,6 +140,7 @@ func (s *stallScenario) advance(d time.Duration) {
 // and retry on the other. In every order of these events, a change is stored only while its caller
 // is waiting, and a request with an id is applied once and has one outcome.
 func TestStall_EveryOrder(t *testing.T) {
+	tier.Slow(t)
 	events := []string{"send a", "send b", "pause", "resume", "timeout", "repeat a", "repeat b"}
 	orders := 0
 	permute(events, func(order []string) {

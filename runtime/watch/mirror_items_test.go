@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -17,7 +17,7 @@ import (
 // change.
 func TestMirror_ReadsReturnEveryUpdate(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		m := &Mirror[string]{parse: func([]byte) (string, error) { return "", nil }}
 		model, revision := map[string]uint64{}, uint64(0)
 		receive := func(key string, gone bool) {

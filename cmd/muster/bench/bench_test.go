@@ -21,6 +21,7 @@ import (
 	"muster/cmd/muster/cli/clitest"
 	"muster/cmd/muster/serve"
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -144,6 +145,7 @@ func checkOutput(r clitest.Result) (problems error) {
 }
 
 func TestBench(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	connect, js := startMuster(t)
 	if r := muster.Run("bench", connect, "--only", "frob", "--callers", "1"); r.Code != cli.Usage || r.Err != "muster: no line has \"frob\" in its name\n" {

@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -25,7 +25,7 @@ func releasedLog(log *string) func(wire.LogQuery) (wire.Logs, error) {
 }
 
 func TestLogs_FollowRepairsCharactersThatAnOlderHiveCuts(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		pieces := rapid.SliceOf(rapid.SampledFrom([]string{"a", "\n", "é", "€", "😀", "\xffb", "c\xe2d"})).Draw(t, "pieces")
 		all := strings.Join(pieces, "") + "\n"
 		var log, shown string

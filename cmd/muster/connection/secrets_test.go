@@ -17,6 +17,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -78,6 +79,7 @@ var onlyCall = clitest.Of[struct {
 // TestSecrets_NeverAppearInOutputOrLogs puts marked secrets into every NATS context field, variable and flag,
 // and checks that none appears in the output or logs.
 func TestSecrets_NeverAppearInOutputOrLogs(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		node := natstest.Start(t, natstest.WithoutJetStream(), natstest.With(func(o *server.Options) { o.Username, o.Password = "somebody", "else" }))
 		address := strings.TrimPrefix(node.URL(), "nats://")

@@ -18,6 +18,7 @@ import (
 	"muster/cmd/muster/cli/clitest"
 	"muster/internal/network"
 	"muster/internal/server/role"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -43,6 +44,7 @@ func TestPerms_RejectsInvalidRoles(t *testing.T) {
 
 // Later runs reuse the servers and CA of the existing contexts, unless --url is given.
 func TestPerms_RerunReusesServersAndCA(t *testing.T) {
+	tier.Slow(t)
 	for _, format := range []string{"conf", "jwt"} {
 		dir := filepath.Join(t.TempDir(), "users")
 		perms := func(args ...string) {

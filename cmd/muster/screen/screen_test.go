@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 )
 
 func TestTable(t *testing.T) {
@@ -30,7 +30,7 @@ func TestTable_FitsWidthWithoutLossAndEscapesText(t *testing.T) {
 	letters := func(s string) []rune {
 		return slices.Sorted(slices.Values([]rune(strings.Join(strings.Fields(s), ""))))
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s, all := Screen{Width: rapid.IntRange(2, 120).Draw(t, "width")}, ""
 		var rows [][]Cell
 		for _, texts := range rapid.SliceOfN(rapid.SliceOfN(text, 0, 5), 0, 5).Draw(t, "rows") {

@@ -107,12 +107,12 @@ func TestDescendants_LeftByAnOlderHiveAreStopped(t *testing.T) {
 func TestCgroup_HoldsADescendantWithoutOtherEvidence(t *testing.T) {
 	t.Parallel()
 	own := process.CgroupOf(os.Getpid())
-	if own == "" || unix.Access(string(own)+"/cgroup.procs", unix.W_OK) != nil {
-		t.Skip("needs a writable cgroup v2")
+	if !own.Delegated() { // any other cgroup belongs to the machine, although root could write to it
+		t.Skip("needs a delegated cgroup v2; .ci/run cgroup provides one in a virtual machine")
 	}
 	dir, err := os.MkdirTemp(string(own), "muster-test-")
 	if err != nil {
-		t.Skip("cannot create a cgroup: ", err)
+		t.Fatal(err)
 	}
 	parent := process.Cgroup(dir)
 	t.Cleanup(parent.Remove)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -23,6 +24,7 @@ func (r *fixture) stage(config string) program {
 // Each prediction is compared with a real start. The test is not parallel, because a concurrent fork
 // could hold a new program open for writing.
 func TestFindProgram_PredictsTheStart(t *testing.T) {
+	tier.Slow(t)
 	r, dir := newFixture(t), t.TempDir()
 	binary, err := os.ReadFile("/bin/sh")
 	r.must(err)

@@ -20,6 +20,7 @@ import (
 
 	"muster/edge/hook"
 	"muster/edge/internal/process"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -281,6 +282,7 @@ func TestOpen_NeverSignalsAnUnrelatedProcess(t *testing.T) {
 }
 
 func TestStop_ResumesAfterTheHiveRestarts(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r, config := newFixture(t), script(`trap 'echo term >>signalled' TERM; echo >ready; while :; do sleep 0.05; done`, `"stop":{"timeout":"2s"}`)
 	first := r.apply(wire.Up, config)

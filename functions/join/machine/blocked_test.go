@@ -7,6 +7,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -24,9 +26,10 @@ func alwaysFail(op string) func(*modelSled) { return func(s *modelSled) { s.brok
 // After any events, and with any permanent faults, a rack reaches its final state or its status
 // names the cause.
 func TestMachine_Property_BlockedRackReportsTheCause(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	blocked := map[State]int{}
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		c := profiles[rapid.IntRange(0, len(profiles)-1).Draw(rt, "profile")].chaos
 		c.runRandomEvents(rt)
 		for _, b := range c.all {

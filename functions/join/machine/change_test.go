@@ -9,7 +9,8 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/join/quorum"
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -117,9 +118,10 @@ func (l *joinedChaos) checkSleds() {
 // Operators change members and network configs while sleds and drivers stop and restart, and
 // messages are lost, delayed and duplicated.
 func TestChange_Property_RandomInterleavings(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	seen := map[string]int{}
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		l := &joinedChaos{confirmed: map[uint64]bool{}, ends: map[uint64]time.Time{}}
 		l.t, l.all, l.wipes = rt, sledsNamed("s01..s08"), rapid.IntRange(0, 3).Draw(rt, "wipes") == 3
 		l.simulation = joinedSimulation(rt, rapid.SampledFrom([]string{ByJoin, ByInitialize}).Draw(rt, "kind"), rapid.IntRange(3, 6).Draw(rt, "members"), l.all...)

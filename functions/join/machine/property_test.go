@@ -10,6 +10,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -245,11 +247,12 @@ var profiles = []struct {
 // messages interleave in any order. The invariants must hold for every write and request, and the
 // rack must reach its final state once the faults stop.
 func TestMachine_Property_RandomInterleavings(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	seen := map[string]int{}
 	for _, p := range profiles {
 		t.Run(p.name, func(t *testing.T) {
-			rapid.Check(t, func(rt *rapid.T) {
+			property.Check(t, func(rt *rapid.T) {
 				c := p.chaos
 				c.run(rt)
 				for name, n := range c.seen {

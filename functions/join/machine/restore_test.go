@@ -11,6 +11,8 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/join/quorum"
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -271,9 +273,10 @@ func (d *disaster) run(rt *rapid.T) {
 // While a threshold of an epoch's shares survives, the requests that status advises reach a settled
 // rack with that secret, and no sled returns to an older config except from its own trial.
 func TestRack_Property_SurvivesLossesAndRestores(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	seen := map[string]int{}
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		d := &disaster{
 			newest: map[*modelSled]seenConfig{}, shares: map[*quorum.Configuration][]wire.Baseboard{}, commits: map[*quorum.Configuration][]wire.Baseboard{},
 		}

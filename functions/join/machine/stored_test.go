@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/join/quorum"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -25,7 +26,7 @@ func TestRecord_Property_DecodedRecordNeverPanics(t *testing.T) {
 		}
 	}
 	read := 0
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		var m map[string]jsontext.Value
 		if err := json.Unmarshal(rapid.SampledFrom(stored).Draw(t, "record"), &m); err != nil {
 			t.Fatal(err)

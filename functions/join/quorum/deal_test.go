@@ -16,7 +16,8 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/join/quorum"
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -75,7 +76,7 @@ func drawDeal(t *rapid.T) quorum.Deal {
 }
 
 func TestAnyThresholdOfMembersRecoversTheSecret(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		deal := drawDeal(t)
 		n := len(deal.Config.Members)
 		some := drawShares(t, deal, rapid.IntRange(quorum.Threshold(n), n).Draw(t, "shares"))
@@ -90,7 +91,8 @@ func TestAnyThresholdOfMembersRecoversTheSecret(t *testing.T) {
 }
 
 func TestFewerMembersDoNotRecoverTheSecret(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	tier.Slow(t)
+	property.Check(t, func(t *rapid.T) {
 		deal := drawDeal(t)
 		n := len(deal.Config.Members)
 		few := rapid.IntRange(0, quorum.Threshold(n)-1).Draw(t, "shares")
@@ -125,7 +127,8 @@ func TestFewerMembersDoNotRecoverTheSecret(t *testing.T) {
 }
 
 func TestModifiedShareIsRejectedWithItsMember(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	tier.Slow(t)
+	property.Check(t, func(t *rapid.T) {
 		deal := drawDeal(t)
 		n := len(deal.Config.Members)
 		some := drawShares(t, deal, rapid.IntRange(quorum.Threshold(n), n).Draw(t, "shares"))

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/join/quorum"
+	"muster/internal/testing/property"
 )
 
 func exchangeKey(t testing.TB, seed byte) quorum.ExchangeKey {
@@ -84,7 +85,7 @@ func TestAChangedSealedShareDoesNotOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	raw, _ := base64.StdEncoding.DecodeString(sealed)
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		bad := bytes.Clone(raw)
 		bad[rapid.IntRange(0, len(bad)-1).Draw(t, "byte")] ^= 1 << rapid.IntRange(0, 7).Draw(t, "bit")
 		if _, err := member.Open(base64.StdEncoding.EncodeToString(bad), coordinator.Public()); !errors.Is(err, quorum.ErrCannotOpen) {

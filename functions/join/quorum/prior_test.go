@@ -13,13 +13,16 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/join/quorum"
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
 // Over many epochs with changing members, some of them never committed, the newest secret decrypts
 // the secrets of all committed epochs, and no others.
 func TestTheNewestSecretOpensAllCommittedEpochs(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	tier.Slow(t)
+	property.Check(t, func(t *rapid.T) {
 		dealt := quorum.Secrets{} // by epoch, committed ones only
 		var last *quorum.Deal     // the last committed one
 		var prior quorum.Secrets  // as its members recover it
@@ -99,7 +102,7 @@ func TestPriorSecretsAreBoundToRackEpochAndSecret(t *testing.T) {
 
 func TestChangedPriorSecretsDoNotDecrypt(t *testing.T) {
 	deal, _ := secondEpoch(t)
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		enc := quorum.EncryptedRackSecrets{
 			Salt: bytes.Clone(deal.Config.EncryptedRackSecrets.Salt),
 			Data: bytes.Clone(deal.Config.EncryptedRackSecrets.Data),

@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 )
 
 func TestSledSubnet(t *testing.T) {
@@ -35,7 +35,7 @@ func TestSledSubnet(t *testing.T) {
 }
 
 func TestSledSubnet_DistinctAndWithinTheRackSubnet(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		b := [16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "address"))
 		rack := netip.PrefixFrom(netip.AddrFrom16(b), 56).Masked()
 		if rack.Addr().Is4In6() {

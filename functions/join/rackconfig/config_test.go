@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -169,7 +170,7 @@ func TestNormal_OfTheFullRequest(t *testing.T) {
 }
 
 func TestRedacted_RemovesEveryKey(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		c := drawRequest(t).RackNetworkConfig
 		const secret = "Hunter2"
 		keys := 0
@@ -207,7 +208,7 @@ func TestRedacted_RemovesEveryKey(t *testing.T) {
 }
 
 func TestNormal_IsEqualForEquivalentRequests(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		r := drawRequest(t)
 		before, other := copyRequest(r), drawOtherForm(t, r)
 		n := Normal(r)
@@ -231,7 +232,7 @@ func TestNormal_IsEqualForEquivalentRequests(t *testing.T) {
 
 func TestCheck_AcceptsEveryFormOfAValidRequest(t *testing.T) {
 	full := fullRequest(t)
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		other := drawOtherForm(t, full)
 		if p := Check(other); p != nil {
 			t.Fatalf("%+v", p)
@@ -244,7 +245,7 @@ func TestCheck_AcceptsEveryFormOfAValidRequest(t *testing.T) {
 
 // A normal form survives a JSON round trip.
 func TestNormal_SurvivesARoundTrip(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		n := Normal(drawRequest(t))
 		b, err := json.Marshal(n, json.Deterministic(true))
 		if err != nil {

@@ -13,7 +13,7 @@ import (
 	mdns "github.com/miekg/dns"
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -71,7 +71,7 @@ func TestResultIsIndependentOfRecordOrder(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1000, 0)
 	host := rapid.SampledFrom([]string{"m.x.", "m.y.", "M.X.", "m-v4.x.", "m-80.x.", "m-80-v4.z.", "_m.x.", "-.x.", "n.x.", "."})
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		srv := reply{kind: found, ttl: 5 * time.Second, arrivedAt: now}
 		for range rapid.IntRange(1, 8).Draw(t, "records") {
 			srv.srv = append(srv.srv, srvRecord(host.Draw(t, "host"), rapid.Uint16Range(80, 81).Draw(t, "port"), rapid.Uint16Range(0, 1).Draw(t, "priority")))
@@ -168,7 +168,7 @@ func TestMerge(t *testing.T) {
 
 func TestNext(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		ttl := time.Duration(rapid.Int64Range(int64(minTTL), int64(maxTTL)).Draw(t, "ttl"))
 		failures, random := rapid.IntRange(1, 1000).Draw(t, "failures"), rapid.Float64Range(0, 0.999).Draw(t, "rand")
 		between := func(r Result, least, most time.Duration) {

@@ -9,6 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -52,7 +53,7 @@ func drawSnapshot(t *rapid.T) Snapshot {
 }
 
 func TestEvaluate_EmptyOnlyIfTheSourceIsEmpty(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s, now := drawSnapshot(t), at(rapid.Float64Range(0, 30).Draw(t, "now"))
 		d := Staleness{}
 		if rapid.Bool().Draw(t, "disconnected") {

@@ -2,8 +2,6 @@ package machine
 
 import (
 	"pgregory.net/rapid"
-
-	_ "muster/internal/testing/fixedseed"
 )
 
 // choice returns a number in [0, n). It is the only source of nondeterminism in a simulation.

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/resolve/dns"
+	"muster/internal/testing/property"
 )
 
 func target(name string) dns.Target {
@@ -145,7 +146,7 @@ func drawResult(t *rapid.T, second float64) dns.Result {
 }
 
 func TestDNSState_EmptyOnlyIfDNSConfirmsIt(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		p := stateFromRecord(&Record{}, time.Time{})
 		var before dns.Result
 		for i := range rapid.IntRange(1, 30).Draw(t, "steps") {

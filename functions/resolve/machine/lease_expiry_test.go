@@ -7,6 +7,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -161,14 +163,16 @@ func (sim *expirySim) runEvents(n int, choose choice) {
 // Replicas start and stop, and the server accepts all, some or no writes, in every order. Only time
 // in which a lease could be renewed counts towards its expiry, and every lease eventually ends.
 func TestExpirer_InEveryOrder(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	n := forEachPath(func(choose choice) { newExpirySim(t, 2, 2).runEvents(3, choose) })
 	t.Logf("%d orders", n)
 }
 
 func TestExpirer_FiftyInAnyOrder(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		newExpirySim(t, rapid.IntRange(1, 50).Draw(t, "replicas"), 50).runEvents(rapid.IntRange(1, 30).Draw(t, "events"), randomChoice(t))
 	})
 }

@@ -1,8 +1,13 @@
-//go:build faults
-
 package machine
 
-import "testing"
+import (
+	"testing"
+
+	"muster/internal/testing/tier"
+)
 
 // One more event costs about ten times as much CPU.
-func TestService_InEveryOrderOfFourEvents(t *testing.T) { inEveryOrder(t, 4) }
+func TestService_InEveryOrderOfFourEvents(t *testing.T) {
+	tier.Slow(t)
+	inEveryOrder(t, 4)
+}

@@ -7,6 +7,8 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/resolve/dns"
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 )
 
 // event is a possible next step of a simulation.
@@ -79,8 +81,9 @@ func inEveryOrder(t *testing.T, depth int) {
 }
 
 func TestService_FiftyInAnyOrder(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		sim := newSimulation(t, randomChoice(t), 30, 20)
 		sim.runEvents(rapid.IntRange(1, 200).Draw(t, "events"))
 		sim.settle()

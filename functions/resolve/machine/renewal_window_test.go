@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"muster/internal/testing/property"
 )
 
 // A window gives each lease the same deadline before and after it is encoded as a probe.
@@ -87,7 +89,7 @@ const (
 // for a full TTL since it was stored, and it eventually expires.
 func TestRenewalWindow_OnlyRenewableTimeCountsTowardsExpiry(t *testing.T) {
 	const step = 100 * time.Millisecond
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		type replica struct {
 			RenewalWindow
 			own     RenewalWindow

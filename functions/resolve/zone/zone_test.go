@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/functions/resolve/machine"
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -127,7 +127,7 @@ func TestReply(t *testing.T) {
 // A reply fits its size limit, uses the available space, and is marked if records are omitted.
 func TestReply_Fits(t *testing.T) {
 	zones := map[[2]int]*zone{}
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		n, long := rapid.SampledFrom([]int{1, 5, 12, 29, 30, 31, 74, 700, 5000}).Draw(t, "backends"), rapid.SampledFrom([]int{1, 63}).Draw(t, "length")
 		service := strings.Repeat("s", long)
 		if zones[[2]int{n, long}] == nil {

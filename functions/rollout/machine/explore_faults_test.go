@@ -1,8 +1,16 @@
-//go:build faults
-
 package machine
 
-import "testing"
+import (
+	"testing"
 
-func TestExplore_TwoHivesInAnyCondition(t *testing.T)  { explore(t, "??", 0) }
-func TestExplore_ThreeHivesWithTwoFaults(t *testing.T) { explore(t, "+?+", 2) }
+	"muster/internal/testing/tier"
+)
+
+func TestExplore_TwoHivesInAnyCondition(t *testing.T) {
+	tier.Slow(t)
+	explore(t, "??", 0)
+}
+func TestExplore_ThreeHivesWithTwoFaults(t *testing.T) {
+	tier.Slow(t)
+	explore(t, "+?+", 2)
+}

@@ -6,7 +6,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -146,12 +147,16 @@ func (w *world) key(budget int) string {
 
 func TestExplore_TwoHives(t *testing.T)       { explore(t, "?+", 1) }
 func TestExplore_InheritedHives(t *testing.T) { explore(t, "+!", 1) }
-func TestExplore_ThreeHives(t *testing.T)     { explore(t, "+?+", 1) }
+func TestExplore_ThreeHives(t *testing.T) {
+	tier.Slow(t)
+	explore(t, "+?+", 1)
+}
 
 func TestFiftyHives_InAnyOrder(t *testing.T) {
+	tier.Slow(t)
 	const hives = 50
 	all := disruptions(hives)
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		w := newWorld(hives, Plan{
 			MaxOff: rapid.IntRange(1, 20).Draw(t, "max_off"), HealthyFor: second, Deadline: 5 * second,
 			Steps:     rapid.SampledFrom([][]string{{"100%"}, {"1", "10%", "100%"}, {"30", "50%", "100%"}}).Draw(t, "steps"),

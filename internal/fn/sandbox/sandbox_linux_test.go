@@ -13,6 +13,7 @@ import (
 	"muster/internal/fn/child"
 	"muster/internal/fn/protocol"
 	"muster/internal/testing/guesttest"
+	"muster/internal/testing/tier"
 )
 
 func start(t testing.TB, module []byte) *child.Pool {
@@ -29,6 +30,7 @@ func start(t testing.TB, module []byte) *child.Pool {
 }
 
 func TestScriptsAreStopped(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	pool := start(t, guesttest.Bundle(t, `const kept = []; export default { name: "f", ops: { ok() {},
 		loop() { for (;;) try { for (;;); } catch {} },

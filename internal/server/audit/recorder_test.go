@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -132,6 +133,7 @@ func TestRecorder_StoresEveryChangeButNoRetry(t *testing.T) {
 }
 
 func TestRecorder_AFloodOfRefusalsLeavesTheRest(t *testing.T) {
+	tier.Slow(t)
 	withRecorder(t, func(t *testing.T, f *fixture) {
 		f.record(Change, "alice", "change")
 		f.record(Read, "alice", "read")

@@ -20,6 +20,7 @@ import (
 
 	"muster/internal/reserve"
 	"muster/internal/server/users"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -137,6 +138,7 @@ func (w *interrupting) Write(p []byte) (int, error) {
 // While the backup runs, it loses its consumer, one key loses its whole unread history, and one that
 // was read is erased.
 func TestWrite_WhileKeysChange(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		nc, js := startWithBucket(t)
 		put := func(ctx context.Context, key, value string, header nats.Header) {

@@ -11,11 +11,13 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // nats-server must read the blocks that a restore writes, however large their messages and gaps are.
 func TestAssumeServerReadsRestoredBlocks(t *testing.T) {
+	tier.Slow(t)
 	for name, c := range map[string]struct {
 		seqs []uint64
 		size int

@@ -17,6 +17,7 @@ import (
 	"muster/internal/ctxtime"
 	"muster/internal/flow"
 	"muster/internal/testing/slownet"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -70,6 +71,7 @@ func (f readerFixture) read(nc *nats.Conn, visit func(*message)) {
 }
 
 func TestStreamReader_SlowLink(t *testing.T) {
+	tier.Slow(t)
 	for _, rates := range [][2]float64{{2, 2}, {0.5, 0.5}, {100, 2}} {
 		t.Run(fmt.Sprint(rates), func(t *testing.T) {
 			forBothPaths(t, func(f readerFixture) {

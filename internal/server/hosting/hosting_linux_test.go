@@ -17,6 +17,7 @@ import (
 
 	"muster/internal/server/builtin"
 	"muster/internal/testing/guesttest"
+	"muster/internal/testing/tier"
 	"muster/runtime"
 	"muster/runtime/ask"
 	"muster/runtime/natstest"
@@ -128,6 +129,7 @@ func (w *world) awaitChange(function, text string) {
 const counter = `ops: { add(c, r) { r.n = (r.n ?? 0) + 1; return r } }`
 
 func TestEveryKindOfWorkStartsAnIdleFunction(t *testing.T) {
+	tier.Slow(t)
 	w := newWorld(t, 600*time.Millisecond)
 	w.mustDeploy("other", counter)
 	w.call("registry.grant.f", `{"events":["other"],"subjects":["git.*"]}`)
@@ -156,6 +158,7 @@ func TestEveryKindOfWorkStartsAnIdleFunction(t *testing.T) {
 }
 
 func TestSchedulesAndExpiryStartAnIdleFunction(t *testing.T) {
+	tier.Slow(t)
 	w := newWorld(t, 300*time.Millisecond)
 	w.mustDeploy("ticks", counter+`, schedules: [{ when: "every 3s", op: "add", key: "k" }]`)
 	w.mustDeploy("cache", counter+`, expire: 3000`)
@@ -168,6 +171,7 @@ func TestSchedulesAndExpiryStartAnIdleFunction(t *testing.T) {
 
 // The pauses straddle the time after which the replica stops.
 func TestStartsAndStopsLoseNoRequestAndNoCount(t *testing.T) {
+	tier.Slow(t)
 	w := newWorld(t, 20*time.Millisecond)
 	w.mustDeploy("f", counter+`, reads: { get: (c, r) => r }`)
 	const rounds, callers = 40, 3
@@ -200,6 +204,7 @@ func TestStartsAndStopsLoseNoRequestAndNoCount(t *testing.T) {
 }
 
 func TestAVersionMustReadTheRecords(t *testing.T) {
+	tier.Slow(t)
 	w := newWorld(t, 0)
 	w.mustDeploy("f", counter)
 	w.call("f.add.k", "")
@@ -239,6 +244,7 @@ func TestAnUnreadableDeploymentKeepsServingAndIsNotOverwritten(t *testing.T) {
 }
 
 func TestModulesAreKeptUntilTheFunctionIsRemoved(t *testing.T) {
+	tier.Slow(t)
 	w := newWorld(t, 300*time.Millisecond)
 	w.call("secret.set.key", "value")
 	w.call("registry.grant.f", `{"secrets":["key"]}`)
@@ -267,6 +273,7 @@ func TestModulesAreKeptUntilTheFunctionIsRemoved(t *testing.T) {
 }
 
 func TestALostModuleShowsInStatusAndKeepsNoWithdrawnGrant(t *testing.T) {
+	tier.Slow(t)
 	w := newWorld(t, 300*time.Millisecond)
 	w.call("registry.grant.f", `{"sends":["other.add"]}`)
 	w.mustDeploy("f", counter)
@@ -288,6 +295,7 @@ func TestALostModuleShowsInStatusAndKeepsNoWithdrawnGrant(t *testing.T) {
 }
 
 func TestAnEditedScheduleDisappears(t *testing.T) {
+	tier.Slow(t)
 	w := newWorld(t, 0)
 	w.mustDeploy("f", counter+`, schedules: [{ when: "0 0 1 1 *", op: "add", key: "k" }]`)
 	natstest.Eventually(t, patience, "the tick is stored", func() bool { return strings.Contains(w.call("registry.status.f", ""), "0 0 1 1") })
@@ -299,6 +307,7 @@ func TestAnEditedScheduleDisappears(t *testing.T) {
 }
 
 func TestRemoveLeavesOtherReplicasRunning(t *testing.T) {
+	tier.Slow(t)
 	w := newWorld(t, 0)
 	w.mustDeploy("f", counter)
 	w.call("registry.report.f", `{"replica":"own","version":"0.0.0"}`)

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -30,22 +29,24 @@ func startOn(t *testing.T, dir string, withJetStream bool) (*server.Server, <-ch
 	return srv, failures
 }
 
+func jetStreamOf(t *testing.T, srv *server.Server) jetstream.JetStream {
+	t.Helper()
+	nc, err := nats.Connect("", nats.InProcessServer(srv))
+	must(t, err)
+	t.Cleanup(nc.Close)
+
+	js, err := jetstream.New(nc)
+	must(t, err)
+	return js
+}
+
 // openStream creates a stream with small blocks if necessary. It returns the stream's directory, and
 // a function that stores a message as large as a block.
 func openStream(t *testing.T, srv *server.Server) (dir string, publish func(time.Duration) error) {
 	t.Helper()
-	nc, err := nats.Connect("", nats.InProcessServer(srv))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(nc.Close)
-	js, err := jetstream.New(nc)
-	if err == nil {
-		_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", MaxBytes: 100_000})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := jetStreamOf(t, srv)
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", MaxBytes: 100_000})
+	must(t, err)
 	return filepath.Join(srv.StoreDir(), "$G", "streams", "S"), func(timeout time.Duration) error {
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
@@ -89,7 +90,7 @@ func TestAssume_AWriteErrorIsLoggedAndLastsUntilARestart(t *testing.T) {
 }
 
 // This is why a node that cannot write starts without JetStream.
-func TestAssume_AStreamThatFailsToOpenIsDeleted(t *testing.T) {
+func TestAssume_AStreamThatFailsToOpenIsKeptButLooksAbsent(t *testing.T) {
 	t.Parallel()
 	store := t.TempDir()
 	srv, _ := startOn(t, store, true)
@@ -98,11 +99,20 @@ func TestAssume_AStreamThatFailsToOpenIsDeleted(t *testing.T) {
 	srv.Shutdown()
 	must(t, os.RemoveAll(filepath.Join(dir, "obs")))
 	must(t, os.WriteFile(filepath.Join(dir, "obs"), nil, 0o600)) // where the server creates a directory
-	for _, withJetStream := range []bool{false, true} {
-		srv, _ = startOn(t, store, withJetStream)
-		srv.Shutdown()
-		if _, err := os.Stat(filepath.Join(dir, "msgs", "1.blk")); errors.Is(err, fs.ErrNotExist) != withJetStream {
-			t.Errorf("the messages after a start with JetStream %t: %v", withJetStream, err)
-		}
+
+	srv, _ = startOn(t, store, false)
+	srv.Shutdown()
+	srv, _ = startOn(t, store, true)
+	if _, err := jetStreamOf(t, srv).Stream(t.Context(), "S"); !errors.Is(err, jetstream.ErrStreamNotFound) {
+		t.Errorf("a stream that failed to open: %v, want it not to be found", err)
+	}
+	srv.Shutdown()
+
+	must(t, os.Remove(filepath.Join(dir, "obs")))
+	srv, _ = startOn(t, store, true)
+	stream, err := jetStreamOf(t, srv).Stream(t.Context(), "S")
+	must(t, err)
+	if messages := stream.CachedInfo().State.Msgs; messages != 1 {
+		t.Errorf("the repaired stream has %d messages, want 1", messages)
 	}
 }

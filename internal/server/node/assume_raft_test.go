@@ -14,11 +14,13 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // This is why serverLogger stops a stream that fails to apply its log.
 func TestAssume_AFullDiskDeletesARaftLog(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for range 3 { // on a busy machine, JetStream may shut down first
 		if !logSurvivesAFullDisk(t, func(srv *server.Server) { srv.SetLogger(nil, false, false) }) {
@@ -29,6 +31,7 @@ func TestAssume_AFullDiskDeletesARaftLog(t *testing.T) {
 }
 
 func TestFullDiskKeepsTheRaftLog(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	if !logSurvivesAFullDisk(t, func(*server.Server) {}) {
 		t.Error("the Raft log was deleted")

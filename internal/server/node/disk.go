@@ -16,7 +16,8 @@ import (
 )
 
 // This file handles a disk that fails a write, for whatever reason. nats-server never writes to a
-// store or Raft log again after an error, and deletes a stream that it fails to open. Therefore:
+// store or Raft log again after an error, and reports a stream that it fails to open as absent.
+// Therefore:
 //
 //   - After a failed write, the node is not ready until it restarts. It keeps running meanwhile, so
 //     that it can report its disk.

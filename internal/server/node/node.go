@@ -137,7 +137,7 @@ func (n *Node) start() error {
 	if err != nil {
 		return err
 	}
-	// Without JetStream, nats-server does not open the streams, and so cannot delete them.
+	// Without JetStream, nats-server does not open the streams, and so cannot report them as absent.
 	if options.JetStream = n.disk.probe(largeProbe); !options.JetStream && !n.store.manifest.Initialized {
 		return fmt.Errorf("%s: %s; free or repair the disk", n.Disk().Room(), n.Disk().Failure)
 	}

@@ -13,7 +13,7 @@ import (
 	"muster/cmd/muster/cli"
 	"muster/internal/custom"
 	"muster/internal/server/pki"
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -193,7 +193,7 @@ func TestDirectory_OnlyOneFunctionHasASubject(t *testing.T) {
 // and a token enrols no more users than it has uses.
 func TestDirectory_Invariants(t *testing.T) {
 	roles := []string{"hive:a", "hive:b", "sled:P:S", "sled:P:S:a", "operator:o", AnyHive}
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		f, revoked := &fixture{now: start}, map[string]bool{}
 		token, role := rapid.IntRange(0, 7), rapid.SampledFrom(roles)
 		t.Repeat(map[string]func(*rapid.T){

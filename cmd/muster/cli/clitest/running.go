@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"muster/cmd/muster/cli"
+	"muster/internal/testing/logs"
 	"muster/runtime/natstest"
 )
 
@@ -32,11 +33,7 @@ func (p Program) Start(t *testing.T, args ...string) *Running {
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &Running{cancel: cancel, Code: make(chan int, 1)}
 	go func() { r.Code <- p(ctx, args, cli.Streams{In: strings.NewReader(""), Out: &r.Out, Err: &r.Err}) }()
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("muster %s: standard error:\n%s", strings.Join(args, " "), &r.Err)
-		}
-	})
+	t.Cleanup(func() { logs.Keep(t, "muster "+strings.Join(args, " "), r.Err.String()) })
 	t.Cleanup(func() { r.Stop(t) })
 	return r
 }

@@ -9,6 +9,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -91,6 +92,7 @@ func TestApply_SkipsHivesThatLackAFeature(t *testing.T) {
 }
 
 func TestApply_AReaderSeesTheOperatorsDiff(t *testing.T) {
+	tier.Slow(t)
 	natstest.FakeTime(t, func(t *testing.T) {
 		dir := t.TempDir()
 		muster.Run("perms", "--out", dir, "--role=function:all", "--role=operator:o", "--role=reader:r")
@@ -121,6 +123,7 @@ func TestApply_AReaderSeesTheOperatorsDiff(t *testing.T) {
 }
 
 func TestDiffs_ShowTheEndOfALongCommand(t *testing.T) {
+	tier.Slow(t)
 	withAppFleet(t, func(t *testing.T, f appFleet) {
 		long := "serve, " + strings.Repeat("--verbose, ", 20) + "--last"
 		const want = `"--last"] → …`

@@ -11,6 +11,7 @@ import (
 	"muster/client"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -64,6 +65,7 @@ func (f appFleet) expectUp(want string) {
 const stopsWeb = "app web: the new labels set the agent offline on h1, h2, which stops the whole app"
 
 func TestApply_LabelsThatStopAnApp(t *testing.T) {
+	tier.Slow(t)
 	withAppFleet(t, func(t *testing.T, f appFleet) {
 		typo := roleDocuments("wbe", "h1", "h2")
 		for _, documents := range []string{
@@ -103,6 +105,7 @@ func TestApply_LabelsThatStopAnApp(t *testing.T) {
 }
 
 func TestApply_AnotherOwnersApp(t *testing.T) {
+	tier.Slow(t)
 	withAppFleet(t, func(t *testing.T, f appFleet) {
 		const asStaging = "apply -f - --owner staging --prune --yes"
 		for _, documents := range []string{

@@ -9,10 +9,12 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 func TestApply_FilesOutsideTheWorkingDirectory(t *testing.T) {
+	tier.Slow(t)
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	if err := errors.Join(err, os.MkdirAll(dir+"/a/repo/fleet", 0o700), os.Symlink("a/repo", dir+"/cwd"),
 		os.Symlink("../repo-key", dir+"/a/repo/link"), os.Symlink("..", dir+"/a/repo/up"), os.Symlink("web", dir+"/a/repo/alias")); err != nil {

@@ -4,8 +4,6 @@ import (
 	"io"
 	"maps"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +13,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/internal/source"
+	"muster/internal/testing/checkout"
 )
 
 // The commands of docs/functions.md, which the acceptance tests run, build and test a new module.
@@ -54,7 +53,7 @@ func listLibrary(t *testing.T, format string) []string {
 	}
 	var needed []string
 	for _, system := range []string{"linux", "darwin", "windows"} {
-		list := exec.Command("go", args...)
+		list := checkout.Go(args...)
 		list.Env, list.Stderr = append(os.Environ(), "GOOS="+system), os.Stderr
 		out, err := list.Output()
 		if err != nil {
@@ -67,13 +66,10 @@ func listLibrary(t *testing.T, format string) []string {
 }
 
 func TestMusterFlagSetsTheReplacement(t *testing.T) {
-	checkout, err := filepath.Abs("../../../..")
-	if err != nil {
-		t.Fatal(err)
-	}
+	root := checkout.Root()
 	for flag, want := range map[string]string{
-		"":       "./third_party/muster",
-		checkout: strconv.Quote(checkout),
+		"":   "./third_party/muster",
+		root: strconv.Quote(root),
 		"https://git.example.org/team/muster.git@v0.3.0": "git.example.org/team/muster.git v0.3.0",
 	} {
 		t.Chdir(t.TempDir())

@@ -20,6 +20,7 @@ import (
 	"muster/internal/agentconfig"
 	"muster/internal/ctxtime"
 	"muster/internal/testing/slownet"
+	"muster/internal/testing/tier"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -40,6 +41,7 @@ type linkCase struct {
 }
 
 func TestDownloader(t *testing.T) {
+	tier.Slow(t)
 	for name, c := range map[string]linkCase{
 		"slow":                        {mbits: 0.5, agents: 1, chunks: 6, maxTime: 75 * time.Second},
 		"slow, for several agents":    {mbits: 0.5, agents: 6, chunks: 2, maxTime: 150 * time.Second},

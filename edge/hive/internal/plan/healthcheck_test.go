@@ -11,7 +11,8 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/edge/hook"
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -112,6 +113,7 @@ func TestCheck_StartupGraceDoublesWithEachRestart(t *testing.T) {
 }
 
 func TestCheck_PassStaysValidForThreeSlowRounds(t *testing.T) {
+	tier.Slow(t)
 	s := &scenario{runnerPlan(), start}
 	var agents strings.Builder
 	for i := range 5000 {
@@ -185,7 +187,8 @@ func TestSince_WithoutHealthChecks(t *testing.T) {
 // hold a slot; a known state is reported only on a recent passed check that began after the last
 // change or exit; only running agents are registered; and all agents converge.
 func TestCheck_Property(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	tier.Slow(t)
+	property.Check(t, func(t *rapid.T) {
 		p, now := runnerPlan(), start
 		var changes []Action
 		var checks []string

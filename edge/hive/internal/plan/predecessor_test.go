@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -127,6 +128,7 @@ func (w *world) inSync() bool {
 // For any sequence of events: an agent never gets its predecessor's data, the declared agent is
 // never destroyed, and the hive converges.
 func TestPlan_PredecessorIsDestroyedFirst(t *testing.T) {
+	tier.Slow(t)
 	const length = 8
 	tried := 0
 	var try func(string)

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -17,7 +18,7 @@ import (
 // agent is reported as unknown; a change is cancelled only after the grace period; a report is
 // requested exactly when it would differ; and all agents converge.
 func TestPlan_Property(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		p, now := newPlan(), start
 		desired, running := map[string]wire.State{}, []Action{}
 		since := map[string]time.Time{}      // when each running change started

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/internal/agentconfig"
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 	"muster/wire"
 )
 
@@ -181,7 +181,7 @@ func (e *explorer) passTime(t *rapid.T) {
 }
 
 func TestProperty_AppConverges(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		e := &explorer{
 			world:   newWorld(rapid.SliceOfN(rapid.SampledFrom(roles), 2, 4).Draw(t, "roles")...),
 			mayStop: map[string]bool{}, byHand: map[string]wire.State{}, edited: map[string]bool{}, wasGood: map[wire.Config]bool{},

@@ -11,6 +11,8 @@ import (
 	"pgregory.net/rapid"
 
 	"muster/internal/agentconfig"
+	"muster/internal/testing/property"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -333,7 +335,8 @@ func TestDrain_DuringTheFirstRollout(t *testing.T) {
 
 // Replicas decide on old data and die at any step, while labels, drains and versions change.
 func TestProperty_LimitAndReleases(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	tier.Slow(t)
+	property.Check(t, func(t *rapid.T) {
 		e := &explorer{world: newWorld("web", "web", "db")}
 		apply := func(t *rapid.T) {
 			def := withRelease(rapid.SampledFrom([]string{"a", "b", "fails"}).Draw(t, "version"))

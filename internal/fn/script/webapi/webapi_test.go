@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/grafana/sobek"
+
+	"muster/internal/testing/tier"
 )
 
 // program returns a script whose value is a promise of the results, one a line.
@@ -58,9 +60,7 @@ func TestExamples(t *testing.T) {
 }
 
 func TestNodeAgreesWithTheExamples(t *testing.T) {
-	if _, err := exec.LookPath("node"); err != nil {
-		t.Skip("node is not on PATH")
-	}
+	tier.Needs(t, "node")
 	node := exec.CommandContext(t.Context(), "node", "-")
 	node.Stdin = strings.NewReader("globalThis.self = globalThis;" + program(standard) + ".then((s) => process.stdout.write(s))")
 	node.Stderr = t.Output()

@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "muster/internal/testing/fixedseed"
+	"muster/internal/testing/property"
 )
 
 var start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -131,7 +131,7 @@ func TestWindow_KeepsTheServerBusyWithAShortQueue(t *testing.T) {
 // Whatever the outcomes, every write leaves the queue once, and batches and the window stay within
 // their limits.
 func TestQueue_EveryWriteLeavesOnce(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		q := Queue[int]{Replicated: rapid.Bool().Draw(t, "replicated")}
 		var flying []Flight[int]
 		var left []int
