@@ -16,7 +16,7 @@ import (
 // The server is upgraded first, as the manual says, and the operator's command last.
 func TestReleased_AppAfterServerUpgrade(t *testing.T) {
 	t.Parallel()
-	f := startMixedFleet(t, 1, "h1", "h2")
+	f := startMixedFleet(t, thirdRelease, 1, "h1", "h2")
 	f.ship(f.old, "v1", "first")
 	f.ship(f.old, "v2", "first")
 
@@ -66,10 +66,13 @@ func TestReleased_AppAfterServerUpgrade(t *testing.T) {
 
 // A hive and the operator's command are upgraded before the server.
 func TestReleased_AppBeforeServerUpgrade(t *testing.T) {
-	t.Parallel()
-	f := startMixedFleet(t, 1, "h1", "h2")
+	eachNodeRelease(t, appBeforeServerUpgrade)
+}
+
+func appBeforeServerUpgrade(t *testing.T, release string) {
+	f := startMixedFleet(t, release, 1, "h1", "h2")
 	f.ship(f.old, "v1", "first")
-	f.old.writeFile("h1/agents/web/key", "overwritten") // through a hard link, this changes the old hive's cache
+	f.old.writeFile("h1/agents/web/key", "overwritten") // through a hard link, this changes a version 3 hive's cache
 	f.upgradeHive("h1")
 	f.checkHealthy("web")
 	f.checkReads(f.current)
@@ -117,8 +120,11 @@ func (f *mixedFleet) checkReads(c *serverCluster) {
 // In a mixed cluster, an older node may take over what a newer one has written, and the reverse. One node that
 // changes its binary makes that happen every time.
 func TestReleased_AppBetweenOldAndNewNodes(t *testing.T) {
-	t.Parallel()
-	f := startMixedFleet(t, 1, "h1", "h2")
+	eachNodeRelease(t, appBetweenOldAndNewNodes)
+}
+
+func appBetweenOldAndNewNodes(t *testing.T, release string) {
+	f := startMixedFleet(t, release, 1, "h1", "h2")
 	f.ship(f.old, "v1", "first")
 	f.replaceNode(f.current, 0)
 	f.ship(f.current, "v2", "first")
@@ -134,8 +140,11 @@ func TestReleased_AppBetweenOldAndNewNodes(t *testing.T) {
 
 // A hive that is upgraded during an outage starts its agent from the files and secrets in its old store.
 func TestReleased_HiveStartsOfflineFromItsStore(t *testing.T) {
-	t.Parallel()
-	f := startMixedFleet(t, 1, "h1")
+	eachNodeRelease(t, hiveStartsOfflineFromItsStore)
+}
+
+func hiveStartsOfflineFromItsStore(t *testing.T, release string) {
+	f := startMixedFleet(t, release, 1, "h1")
 	f.ship(f.old, "v1", "first")
 	f.old.stop(0, syscall.SIGTERM)
 	terminate(f.hives["h1"])
@@ -145,13 +154,18 @@ func TestReleased_HiveStartsOfflineFromItsStore(t *testing.T) {
 	f.wantStart("web", "v1", "first", "h1")
 	f.current.start(0).waitReady()
 	f.waitReport("h1", stopped)
-	f.checkHealthyWithNotice("web", "secret db could not be fetched again")
+
+	notice := ""
+	if release == thirdRelease { // it kept no digests with which to verify its cached secrets
+		notice = "secret db could not be fetched again"
+	}
+	f.checkHealthyWithNotice("web", notice)
 }
 
 // Each app is at another stage of a rollout of v2 when the server and the hives are upgraded.
 func TestReleased_AppRolloutsContinueAfterUpgrade(t *testing.T) {
 	t.Parallel()
-	f := startMixedFleet(t, 1, "h1", "h2")
+	f := startMixedFleet(t, thirdRelease, 1, "h1", "h2")
 	block := func(app, version string) {
 		if err := os.WriteFile(f.blocker(app, version), nil, 0o600); err != nil {
 			t.Fatal(err)

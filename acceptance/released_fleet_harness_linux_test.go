@@ -17,7 +17,7 @@ import (
 	"muster/wire"
 )
 
-// mixedFleet is `muster server` and its hives, all started from the third release. old and current are
+// mixedFleet is `muster server` and its hives, all started from one release. old and current are
 // the same cluster, and differ in the binary with which they run nodes, hives and commands.
 type mixedFleet struct {
 	t            *testing.T
@@ -29,10 +29,22 @@ type mixedFleet struct {
 	starts       map[string][]string // the expected starts, by "hive/agents/app"
 }
 
+// eachNodeRelease runs a test for each release that has `muster server`.
+func eachNodeRelease(t *testing.T, test func(t *testing.T, release string)) {
+	t.Parallel()
+
+	for _, release := range releasesFrom(thirdRelease) {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			test(t, release)
+		})
+	}
+}
+
 // startMixedFleet starts the nodes, and hives with the label role=web. The secret db is "first".
-func startMixedFleet(t *testing.T, nodes int, hives ...string) *mixedFleet {
+func startMixedFleet(t *testing.T, release string, nodes int, hives ...string) *mixedFleet {
 	t.Helper()
-	binary := buildReleased(t, thirdRelease)
+	binary := buildReleased(t, release)
 	f := &mixedFleet{t: t, current: newServerCluster(t, nodes, nodePorts(t)), hiveNames: hives, hives: map[string]*program{}, starts: map[string][]string{}}
 	f.old = new(*f.current)
 	f.old.binary = binary
@@ -67,7 +79,7 @@ func (f *mixedFleet) replaceNode(c *serverCluster, i int) {
 }
 
 // restore replaces the only node by a current one that starts from a backup.
-func (f *mixedFleet) restore(backup string) {
+func (f *mixedFleet) restore(backup string, flags ...string) {
 	f.t.Helper()
 	c := f.current
 	c.stop(0, syscall.SIGKILL)
@@ -77,7 +89,9 @@ func (f *mixedFleet) restore(backup string) {
 	if err := os.RemoveAll(c.store(0)); err != nil {
 		f.t.Fatal(err)
 	}
-	c.start(0, "--restore", backup).waitReady()
+
+	flags = append(flags, "--restore", backup)
+	c.start(0, flags...).waitReady()
 }
 
 // upgradeHive restarts a hive on its store, with the current binary.

@@ -24,7 +24,7 @@ import (
 	"muster/wire"
 )
 
-// storedNode is a node of the third release that holds something of every kind.
+// storedNode is a node of a release. It holds something of every kind that the third release has.
 type storedNode struct {
 	*mixedFleet
 	reader, revoked, function string            // contexts
@@ -32,12 +32,12 @@ type storedNode struct {
 	replies                   map[string][]byte // what the release answered, by op
 }
 
-// storedValue is the value of a secret that the release has stored in clear.
+// storedValue is the value of a secret that the release has stored. The third stores it in clear.
 const storedValue = "marked-value-0123"
 
-func startStoredNode(t *testing.T) *storedNode {
+func startStoredNode(t *testing.T, release string) *storedNode {
 	t.Helper()
-	n := &storedNode{mixedFleet: startMixedFleet(t, 1, "h1"), replies: map[string][]byte{}}
+	n := &storedNode{mixedFleet: startMixedFleet(t, release, 1, "h1"), replies: map[string][]byte{}}
 	old := n.old
 	n.reader, n.revoked, n.function = old.login("reader:rita"), old.login("reader:gone"), old.login("function:bank")
 	old.asAdmin("user", "revoke", "reader:gone")
@@ -65,15 +65,22 @@ func startStoredNode(t *testing.T) *storedNode {
 	}
 	natstest.Eventually(t, startLimit, "the trigger is a dead letter", func() bool { return strings.Contains(old.asAdmin("dead", "list"), "declare.set.d1.b") })
 
-	for _, op := range []string{
+	n.recordReplies(
 		"declare.view.h1", "declare.view.d1", "declare.history.h1", "declare.history.d1", "app.status.web", "rollout.status.app-web-v2",
 		"secret.list", "file.list", "resolve.lookup.fixed", "resolve.lookup.db", "join.network.r1", "join.operation.r1",
-	} {
+	)
+	return n
+}
+
+// recordReplies saves the release's replies to ops, for checkStored.
+func (n *storedNode) recordReplies(ops ...string) {
+	n.t.Helper()
+
+	for _, op := range ops {
 		a := n.request(op, "")
-		a.mustDecode(t, new(json.RawMessage))
+		a.mustDecode(n.t, new(json.RawMessage))
 		n.replies[op] = a.raw
 	}
-	return n
 }
 
 // checkStored checks that the node gives the release's replies, and knows its users.
@@ -125,7 +132,7 @@ func containsJSON(got, want json.RawMessage, ignored []string) error {
 
 func TestReleased_NodeStoreAndTokens(t *testing.T) {
 	t.Parallel()
-	n := startStoredNode(t)
+	n := startStoredNode(t, thirdRelease)
 	c, oldAdmin := n.current, n.old.writeFile("admin.json", strings.Join(readLines(t, n.old.admin(0)), "\n"))
 	n.old.stop(0, syscall.SIGKILL)
 	c.start(0).waitReady()
@@ -133,6 +140,14 @@ func TestReleased_NodeStoreAndTokens(t *testing.T) {
 	n.checkStored()
 	n.checkHealthy("web")
 	c.must("user", "list", "--context", oldAdmin)
+	n.checkEnrolment()
+}
+
+// checkEnrolment checks that each of the release's tokens has the uses left that it had, and that the
+// release's commands still add and revoke users.
+func (n *storedNode) checkEnrolment() {
+	t, c := n.t, n.current
+	t.Helper()
 
 	c.must("login", n.unused, "--out", c.path("bob.json"))
 	c.must("declare", "set", "d1", "a", "--state", "paused", "--context", c.path("bob.json"))
@@ -153,7 +168,7 @@ func TestReleased_NodeStoreAndTokens(t *testing.T) {
 // The backup before an upgrade may be made with either command.
 func TestReleased_Backup(t *testing.T) {
 	t.Parallel()
-	n := startStoredNode(t)
+	n := startStoredNode(t, thirdRelease)
 	c := n.current
 	n.old.login("admin:ada")
 	n.old.asAdmin("backup", c.path("by-old"))
@@ -187,7 +202,7 @@ func TestReleased_Backup(t *testing.T) {
 // restored declaration back.
 func TestReleased_HivesAfterRestore(t *testing.T) {
 	t.Parallel()
-	f := startMixedFleet(t, 1, "h1", "h2")
+	f := startMixedFleet(t, thirdRelease, 1, "h1", "h2")
 	f.ship(f.old, "v1", "first")
 	f.old.asAdmin("backup", f.old.path("backup"))
 	f.ship(f.old, "v2", "first")
@@ -201,16 +216,19 @@ func TestReleased_HivesAfterRestore(t *testing.T) {
 	f.checkHealthy("web")
 }
 
-// releasedBank returns the custom function of package banktest, as built against the third release.
-func releasedBank(t *testing.T) string {
-	return filepath.Join(filepath.Dir(buildReleased(t, thirdRelease)), "bank")
+// releasedBank returns the custom function of package banktest, as built against a release.
+func releasedBank(t *testing.T, release string) string {
+	return filepath.Join(filepath.Dir(buildReleased(t, release)), "bank")
 }
 
 // Timers that wait while their function is stopped fire once, whichever side has been upgraded.
 func TestReleased_FunctionTimers(t *testing.T) {
-	t.Parallel()
-	f := startMixedFleet(t, 1)
-	old, rebuilt, user := releasedBank(t), buildProgram(t, "../internal/testing/bank"), f.old.login("function:bank")
+	eachNodeRelease(t, functionTimers)
+}
+
+func functionTimers(t *testing.T, release string) {
+	f := startMixedFleet(t, release, 1)
+	old, rebuilt, user := releasedBank(t, release), buildProgram(t, "../internal/testing/bank"), f.old.login("function:bank")
 	replica := startFunction(t, old, "--context", user)
 	transfer := func(id string, amount int, delay time.Duration) {
 		body := fmt.Sprintf(`{"to":"b","amount":%d,"millis":%d}`, amount, delay.Milliseconds())
@@ -250,9 +268,9 @@ func TestReleased_FunctionTimers(t *testing.T) {
 // Secrets stay in clear, for the older nodes to read, until the last of those is replaced.
 func TestReleased_ClusterUpgrade(t *testing.T) {
 	t.Parallel()
-	f := startMixedFleet(t, 3, "h1", "h2")
+	f := startMixedFleet(t, thirdRelease, 3, "h1", "h2")
 	f.ship(f.old, "v0", "first")
-	startFunction(t, releasedBank(t), "--context", f.old.login("function:bank"))
+	startFunction(t, releasedBank(t, thirdRelease), "--context", f.old.login("function:bank"))
 	nc := f.old.connect(f.operator, nats.MaxReconnects(-1))
 	changes, transfers := startChangeLoad(t, nc, 100*time.Millisecond), banktest.StartLoad(t.Context(), nc, 2*time.Second)
 	version := setSecret(t, nc, "db", "first")

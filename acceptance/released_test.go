@@ -6,12 +6,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -24,54 +22,8 @@ import (
 	"muster/wire"
 )
 
-// The released commits. Programs written against them, and the data they stored, keep working.
-const firstRelease, secondRelease, thirdRelease = "81a68dc", "a13c4cc", "acf60c8"
-
-// eachRelease runs a test with the binary of each release.
-func eachRelease(t *testing.T, test func(t *testing.T, release, file string)) {
-	t.Parallel()
-	for _, release := range []string{firstRelease, secondRelease, thirdRelease} {
-		t.Run(release, func(t *testing.T) {
-			t.Parallel()
-			test(t, release, buildReleased(t, release))
-		})
-	}
-}
-
-var building sync.Mutex
-
-// buildReleased builds the programs of a release from this repository's history, once, and returns the
-// path of its muster. With -trimpath, the build cache serves later runs although the directory differs.
-func buildReleased(t *testing.T, release string) string {
-	t.Helper()
-	building.Lock()
-	defer building.Unlock()
-	out, packages := filepath.Join(binaryDir, release), "./cmd/muster"
-	if release == thirdRelease {
-		packages += " ./acceptance/internal/bank"
-	}
-	if !fileExists(out) {
-		script := fmt.Sprintf("git -c safe.directory='*' archive %s | tar -x -C %s && cd %[2]s && go build -ldflags='-s -w' -o %s/ %s", release, t.TempDir(), out, packages)
-		build := exec.Command("bash", "-eo", "pipefail", "-c", script)
-		build.Dir = ".."
-		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("build %s, which needs a clone with history: %v\n%s", release, err, out)
-		}
-	}
-	return filepath.Join(out, "muster")
-}
-
 // addedSince matches the reply fields that were added after the releases.
 var addedSince = strings.NewReplacer(`,"observed_at":null,"restarts":0,"since":null`, "")
-
-// launchReleased starts the binary of a release.
-func launchReleased(t *testing.T, file string, args ...string) *program {
-	t.Helper()
-	p := newProgram(t, args...)
-	p.cmd.Path, p.checkPermissions = file, false
-	p.start()
-	return p
-}
 
 // TestReleased_Stored has a release store every kind of record, and compares the current binary's
 // replies with those of the release.
@@ -196,10 +148,12 @@ func releasedBeside(t *testing.T, release, file string) {
 	old := launchReleased(t, file, "serve", "--nats", s.url, "--http", "127.0.0.1:0")
 	old.waitReady()
 	today := serveProcess(t, s.url)
-	natstest.Eventually(t, startLimit, "the older replica is named", func() bool {
-		status, body := today.get("/readyz")
-		return status == 200 && strings.Contains(body, release) && strings.Contains(today.err.String(), release)
-	})
+	if hasOlderFormat(release) {
+		natstest.Eventually(t, startLimit, "the older replica is named", func() bool {
+			status, body := today.get("/readyz")
+			return status == 200 && strings.Contains(body, release) && strings.Contains(today.err.String(), release)
+		})
+	}
 
 	did := t.TempDir()
 	carry := "echo $MUSTER_AGENT $MUSTER_STATE >> " + did + "/"
@@ -327,7 +281,7 @@ func releasedUsers(t *testing.T, release, file string) {
 			t.Errorf("listed: %+v", list)
 		}
 	}
-	if release == thirdRelease {
+	if slices.Contains(releasesFrom(thirdRelease), release) {
 		useApp(t, operator, reader)
 		status := launchReleased(t, musterBinary(), s.argsAs("reader.reader", "status", "-o", "table")...)
 		if status.waitExit(startLimit) > 1 || strings.Contains(status.out.String(), "not served") {
@@ -339,10 +293,12 @@ func releasedUsers(t *testing.T, release, file string) {
 	for _, p := range edges {
 		natstest.Eventually(t, startLimit, p.cmd.Args[1]+" is ready", func() bool { status, _ := fetch(t, p.httpAddress()+"/readyz"); return status == 200 })
 	}
+
+	mayHaveAllPermissions := release == fourthRelease
 	for _, p := range replicas {
 		natstest.Eventually(t, startLimit, "the replica is ready, and names any missing permissions", func() bool {
 			status, body := p.get("/readyz")
-			return status == 200 && strings.Contains(body, "run muster perms again")
+			return status == 200 && (mayHaveAllPermissions || strings.Contains(body, "run muster perms again"))
 		})
 		if p.signal(syscall.SIGTERM); p.waitExit(startLimit) != 0 {
 			t.Error("a replica did not stop gracefully")

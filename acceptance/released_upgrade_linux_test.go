@@ -25,7 +25,7 @@ type releasedFleet struct {
 // eachReleasedFleet runs a test with a fleet of each release that has rollouts.
 func eachReleasedFleet(t *testing.T, test func(*testing.T, releasedFleet)) {
 	t.Parallel()
-	for _, release := range []string{secondRelease, thirdRelease} {
+	for _, release := range releasesFrom(secondRelease) {
 		t.Run(release, func(t *testing.T) { test(t, startReleasedFleet(t, release)) })
 	}
 }
