@@ -16,6 +16,7 @@ const (
 	Key = "release"
 	// Current is this release's format version. When requests or records gain fields that released
 	// replicas reject or drop, increase Current and add its previous value to the map named older.
+	// Version 4 is released, as commit c9e60e17, so the next such field needs version 5.
 	Current = "4"
 )
 

@@ -61,7 +61,7 @@ func (h *host) jobs() (all []spec.Op) {
 		var entry struct {
 			Value []byte `json:"value"`
 		}
-		var messages []core.Message // a released build takes those with escaped keys to be malformed
+		var messages []core.Message // a build of version 3 takes those with escaped keys to be malformed
 		if json.Unmarshal(body, &entry) != nil || json.Unmarshal(entry.Value, &messages) != nil {
 			return nil
 		}
@@ -110,7 +110,7 @@ func (h *host) deadJob(job, id, key string, body jsontext.Value, e *wire.Error) 
 // target's subject, or a replay by an operator would bypass the function's permissions.
 func (h *host) failedSend(m core.Message, e *wire.Error) core.Message {
 	body, err := json.Marshal(m)
-	if err != nil { // a released build has stored a body that is nested almost too deeply
+	if err != nil { // a build of version 3 has stored a body that is nested almost too deeply
 		body, e = m.Body, wire.Errorf(e.Code, "%s; the send cannot be replayed", e.Message)
 	}
 	// The id differs for each failure, so that a replay that fails is not dropped as a duplicate.

@@ -175,7 +175,7 @@ func (h *host) natsMessage(m core.Message) *nats.Msg {
 	if m.Trace != "" {
 		header.Set(wire.HeaderTraceparent, m.Trace)
 	}
-	if m.Queue == custom.Jobs(h.def.Name) { // only released replicas use this header
+	if m.Queue == custom.Jobs(h.def.Name) { // only replicas of version 3 use this header
 		header.Set(wire.HeaderTimeout, core.EffectTimeout.String())
 	}
 	msg := &nats.Msg{Subject: wire.TriggerSubject(m.Queue, m.Op, m.Keys...), Header: header, Data: m.Body}
