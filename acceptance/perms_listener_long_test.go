@@ -1,5 +1,3 @@
-//go:build long && releases
-
 package acceptance
 
 import (
@@ -11,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -27,6 +26,7 @@ func declareTen(t *testing.T, operator *nats.Conn) {
 // A server with the accounts of the first release gets the current exports and mappings by a
 // reload.
 func TestListener_AfterAReload(t *testing.T) {
+	tier.Full(t)
 	first := buildReleased(t, firstRelease)
 	for _, release := range []string{"2.12.1", "2.15.3"} {
 		file := target{pkg: "github.com/nats-io/nats-server/v2@v" + release}.build(t)
@@ -49,6 +49,7 @@ func TestListener_AfterAReload(t *testing.T) {
 }
 
 func TestListener_AtEachOfThreeServers(t *testing.T) {
+	tier.Full(t)
 	s := startAuthServersWithRoots(t, "conf", 3)
 	launch(t, s.argsAs("function.all", "serve", "declare", "--replicas", "3", "--http", "127.0.0.1:0")...).waitReady()
 	declareTen(t, s.connect("operator.operator"))

@@ -1,5 +1,3 @@
-//go:build releases
-
 package acceptance
 
 import (
@@ -9,12 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 // The server is upgraded first, as the manual says, and the operator's command last.
 func TestReleased_AppAfterServerUpgrade(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	f := startMixedFleet(t, thirdRelease, 1, "h1", "h2")
 	f.ship(f.old, "v1", "first")
@@ -66,6 +66,7 @@ func TestReleased_AppAfterServerUpgrade(t *testing.T) {
 
 // A hive and the operator's command are upgraded before the server.
 func TestReleased_AppBeforeServerUpgrade(t *testing.T) {
+	tier.Slow(t)
 	eachNodeRelease(t, appBeforeServerUpgrade)
 }
 
@@ -120,6 +121,7 @@ func (f *mixedFleet) checkReads(c *serverCluster) {
 // In a mixed cluster, an older node may take over what a newer one has written, and the reverse. One node that
 // changes its binary makes that happen every time.
 func TestReleased_AppBetweenOldAndNewNodes(t *testing.T) {
+	tier.Slow(t)
 	eachNodeRelease(t, appBetweenOldAndNewNodes)
 }
 
@@ -140,6 +142,7 @@ func appBetweenOldAndNewNodes(t *testing.T, release string) {
 
 // A hive that is upgraded during an outage starts its agent from the files and secrets in its old store.
 func TestReleased_HiveStartsOfflineFromItsStore(t *testing.T) {
+	tier.Slow(t)
 	eachNodeRelease(t, hiveStartsOfflineFromItsStore)
 }
 
@@ -164,6 +167,7 @@ func hiveStartsOfflineFromItsStore(t *testing.T, release string) {
 
 // Each app is at another stage of a rollout of v2 when the server and the hives are upgraded.
 func TestReleased_AppRolloutsContinueAfterUpgrade(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	f := startMixedFleet(t, thirdRelease, 1, "h1", "h2")
 	block := func(app, version string) {

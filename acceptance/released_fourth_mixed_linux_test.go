@@ -1,5 +1,3 @@
-//go:build releases
-
 package acceptance
 
 import (
@@ -8,12 +6,14 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
 
 // A hosted function and the release's build of a Go function keep working while each node is upgraded.
 func TestReleased_FourthCluster(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 
 	f := startMixedFleet(t, fourthRelease, 3)
@@ -103,6 +103,7 @@ func (f *mixedFleet) checkSecretBetween(from, to int) {
 // An old and a current hive get directories and execute runs, first for an old node and then for a current
 // one. A run outlasts the upgrades of its node and its hive.
 func TestReleased_FourthHives(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 
 	f := startMixedFleet(t, fourthRelease, 1, "h1", "h2")

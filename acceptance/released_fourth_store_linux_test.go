@@ -1,5 +1,3 @@
-//go:build releases
-
 package acceptance
 
 import (
@@ -10,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -143,6 +142,7 @@ func (n *fourthNode) checkStillSealed() {
 }
 
 func TestReleased_FourthStore(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 
 	n := startFourthNode(t)
@@ -164,6 +164,7 @@ func TestReleased_FourthStore(t *testing.T) {
 }
 
 func TestReleased_FourthBackup(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 
 	n := startFourthNode(t)

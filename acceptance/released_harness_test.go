@@ -1,8 +1,7 @@
-//go:build releases
-
 package acceptance
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -70,14 +69,21 @@ func buildReleased(t *testing.T, commit string) string {
 		return binary
 	}
 
-	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", dir+"/", "./cmd/muster")
-	build.Dir = extractReleased(t, commit)
-	if bank, ok := bankPackages[commit]; ok {
-		build.Args = append(build.Args, bank)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
 	}
 
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", commit, err, out)
+	packages := []string{"./cmd/muster"}
+	if bank, ok := bankPackages[commit]; ok {
+		packages = append(packages, bank)
+	}
+
+	source := extractReleased(t, commit)
+	for _, pkg := range packages {
+		program := target{pkg: pkg, dir: source, flags: []string{"-trimpath"}}
+		if err := program.buildTo(filepath.Join(dir, filepath.Base(pkg))); err != nil {
+			t.Fatalf("release %s: %v", commit, err)
+		}
 	}
 	return binary
 }

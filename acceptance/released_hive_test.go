@@ -1,16 +1,16 @@
-//go:build releases
-
 package acceptance
 
 import (
 	"strings"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
 // A hive of the first release does not run configs, and status reports that it is too old.
 func TestReleased_HiveUnderAConfig(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	file, s := buildReleased(t, firstRelease), natstest.Start(t)
 	serveProcess(t, s.URL(), "declare")

@@ -1,5 +1,3 @@
-//go:build releases
-
 package acceptance
 
 import (
@@ -9,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/server/builtin"
+	"muster/internal/testing/tier"
 	"muster/runtime"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -17,6 +16,7 @@ import (
 // Muster writes nothing to a server that is too old, and reports the reason. It recovers unaided
 // once the server is upgraded.
 func TestReleases_TooOldGetsNoWriteUntilItIsUpgraded(t *testing.T) {
+	tier.Full(t)
 	s := natstest.StartRelease(t, "2.11")
 	p := launch(t, "serve", "--nats", s.URL(), "--http", "127.0.0.1:0")
 	h := launch(t, "hive", "--name", "h1", "--nats", s.URL())
@@ -60,6 +60,7 @@ func TestReleases_TooOldGetsNoWriteUntilItIsUpgraded(t *testing.T) {
 // A release created its buckets on an old server, which dropped the settings that it did not
 // support.
 func TestReleases_ReadyzNamesTheRepairForBucketsOfAnOldServer(t *testing.T) {
+	tier.Full(t)
 	s := natstest.StartRelease(t, "2.11")
 	nc := natstest.Connect(t, s.URL())
 	js, err := jetstream.New(nc)

@@ -1,5 +1,3 @@
-//go:build releases
-
 package acceptance
 
 import (
@@ -20,6 +18,7 @@ import (
 
 	"muster/client"
 	"muster/internal/testing/banktest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -131,6 +130,7 @@ func containsJSON(got, want json.RawMessage, ignored []string) error {
 }
 
 func TestReleased_NodeStoreAndTokens(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	n := startStoredNode(t, thirdRelease)
 	c, oldAdmin := n.current, n.old.writeFile("admin.json", strings.Join(readLines(t, n.old.admin(0)), "\n"))
@@ -167,6 +167,7 @@ func (n *storedNode) checkEnrolment() {
 
 // The backup before an upgrade may be made with either command.
 func TestReleased_Backup(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	n := startStoredNode(t, thirdRelease)
 	c := n.current
@@ -201,6 +202,7 @@ func TestReleased_Backup(t *testing.T) {
 // The hives run a newer version than the backup has. One stays old, and one is upgraded while it holds the
 // restored declaration back.
 func TestReleased_HivesAfterRestore(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	f := startMixedFleet(t, thirdRelease, 1, "h1", "h2")
 	f.ship(f.old, "v1", "first")
@@ -223,6 +225,7 @@ func releasedBank(t *testing.T, release string) string {
 
 // Timers that wait while their function is stopped fire once, whichever side has been upgraded.
 func TestReleased_FunctionTimers(t *testing.T) {
+	tier.Slow(t)
 	eachNodeRelease(t, functionTimers)
 }
 
@@ -267,6 +270,7 @@ func functionTimers(t *testing.T, release string) {
 // Declarations, a custom function with timers, and an app keep changing while each node is upgraded.
 // Secrets stay in clear, for the older nodes to read, until the last of those is replaced.
 func TestReleased_ClusterUpgrade(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	f := startMixedFleet(t, thirdRelease, 3, "h1", "h2")
 	f.ship(f.old, "v0", "first")

@@ -1,17 +1,19 @@
-//go:build releases
-
 package acceptance
 
 import (
 	"strings"
 	"testing"
 
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
 // Released sleds coordinate a change, and are added and removed. Those of the first release cannot
 // put a network config on trial.
-func TestReleased_RackChanges(t *testing.T) { eachRelease(t, releasedSledsChange) }
+func TestReleased_RackChanges(t *testing.T) {
+	tier.Slow(t)
+	eachRelease(t, releasedSledsChange)
+}
 
 func releasedSledsChange(t *testing.T, release, file string) {
 	f := newSledFleet(t)

@@ -1,11 +1,14 @@
-//go:build releases
-
 package acceptance
 
-import "testing"
+import (
+	"testing"
+
+	"muster/internal/testing/tier"
+)
 
 // Hives of the first two releases cannot enrol, but every hive works with a context from muster login.
 func TestReleased_HiveOnMusterServer(t *testing.T) {
+	tier.Slow(t)
 	eachRelease(t, func(t *testing.T, _, file string) {
 		c := startServerCluster(t, 1)
 		launchReleased(t, file, "hive", "--name", "h1", "--context", c.login("hive:h1"))

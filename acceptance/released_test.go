@@ -1,5 +1,3 @@
-//go:build releases
-
 package acceptance
 
 import (
@@ -18,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/functions/join"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -27,7 +26,10 @@ var addedSince = strings.NewReplacer(`,"observed_at":null,"restarts":0,"since":n
 
 // TestReleased_Stored has a release store every kind of record, and compares the current binary's
 // replies with those of the release.
-func TestReleased_Stored(t *testing.T) { eachRelease(t, releasedStored) }
+func TestReleased_Stored(t *testing.T) {
+	tier.Slow(t)
+	eachRelease(t, releasedStored)
+}
 
 func releasedStored(t *testing.T, _, file string) {
 	s := startServers(t, 1)[0]
@@ -140,7 +142,10 @@ func releasedStored(t *testing.T, _, file string) {
 }
 
 // TestReleased_Beside runs replicas, hives, sleds and callers of a release beside current ones.
-func TestReleased_Beside(t *testing.T) { eachRelease(t, releasedBeside) }
+func TestReleased_Beside(t *testing.T) {
+	tier.Slow(t)
+	eachRelease(t, releasedBeside)
+}
 
 func releasedBeside(t *testing.T, release, file string) {
 	s := startServers(t, 1)[0]
@@ -230,7 +235,10 @@ func releasedBeside(t *testing.T, release, file string) {
 }
 
 // TestReleased_Users runs current processes as users that a release has generated.
-func TestReleased_Users(t *testing.T) { eachRelease(t, releasedUsers) }
+func TestReleased_Users(t *testing.T) {
+	tier.Slow(t)
+	eachRelease(t, releasedUsers)
+}
 
 func releasedUsers(t *testing.T, release, file string) {
 	s := &authServer{t: t, dir: filepath.Join(t.TempDir(), "users")}

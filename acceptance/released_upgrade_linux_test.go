@@ -1,5 +1,3 @@
-//go:build releases
-
 package acceptance
 
 import (
@@ -12,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -109,6 +108,7 @@ func (h *webHive) upgrade() {
 }
 
 func TestReleased_HiveStoreKeepsRunningAgents(t *testing.T) {
+	tier.Slow(t)
 	eachReleasedFleet(t, hiveStoreKeepsRunningAgents)
 }
 
@@ -145,6 +145,7 @@ func hiveStoreKeepsRunningAgents(t *testing.T, f releasedFleet) {
 
 // A hive of the second release would stop its working process and start a missing program.
 func TestReleased_HiveGetsNoAppWithFiles(t *testing.T) {
+	tier.Slow(t)
 	f := startReleasedFleet(t, secondRelease)
 	terminate(f.replica)
 	serveProcess(t, f.url)
@@ -168,6 +169,7 @@ func TestReleased_HiveGetsNoAppWithFiles(t *testing.T) {
 }
 
 func TestReleased_RolloutContinuesAfterUpgrade(t *testing.T) {
+	tier.Slow(t)
 	eachReleasedFleet(t, rolloutContinuesAfterUpgrade)
 }
 
@@ -194,6 +196,7 @@ func rolloutContinuesAfterUpgrade(t *testing.T, f releasedFleet) {
 }
 
 func TestReleased_HiveWithoutAFeatureIsSkipped(t *testing.T) {
+	tier.Slow(t)
 	f := startReleasedFleet(t, secondRelease)
 	terminate(f.replica)
 	serveProcess(t, f.url)
@@ -221,6 +224,7 @@ func TestReleased_HiveWithoutAFeatureIsSkipped(t *testing.T) {
 
 // An older replica neither drives a patch rollout wrongly nor revives a cancelled one.
 func TestReleased_ReplicaBesideNewRollouts(t *testing.T) {
+	tier.Slow(t)
 	eachReleasedFleet(t, replicaBesideNewRollouts)
 }
 

@@ -3,14 +3,14 @@
 // this file from the repository's root. The tests run in order, and each depends on the state left by the last.
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { openSync, readFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import { dirname, join } from "node:path";
 import { after, test } from "node:test";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
 
-const { MUSTER, CHROMIUM, SCREENSHOTS, PATH } = process.env;
+const { MUSTER, CHROMIUM, SCREENSHOTS, TEST_LOGS, PATH } = process.env;
 const env = { PATH, HOME: dirname(MUSTER) }; // a private HOME hides the user's NATS contexts
 const anyPort = "127.0.0.1:0";
 const running = [];
@@ -18,7 +18,8 @@ const killAll = () => running.forEach((p) => p.kill("SIGKILL"));
 process.on("exit", killAll);
 
 function start(...args) {
-  running.push(spawn(MUSTER, args, { env, stdio: ["ignore", "pipe", "ignore"] }));
+  const log = openSync(join(TEST_LOGS, `${running.length}-${args[0]}.log`), "w");
+  running.push(spawn(MUSTER, args, { env, stdio: ["ignore", "pipe", log] }));
   return running.at(-1);
 }
 
