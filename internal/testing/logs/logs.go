@@ -11,7 +11,7 @@ import (
 )
 
 // shownBytes is how much of a log's end appears in the test's output.
-const shownBytes = 4 << 10
+const shownBytes = 2 << 10
 
 // Keep does nothing unless t has failed. It then shows the end of a log, and appends the whole log to
 // a file that is named after the test. Call it from a cleanup. title says whose log it is.
