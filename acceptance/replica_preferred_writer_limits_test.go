@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
 )
@@ -17,6 +18,7 @@ import (
 // The preferred writer's extra subscriptions never crowd out the ones that it needs. Under a low
 // limit it makes none, and under a higher one it still gets most changes.
 func TestReplicas_FitMaxSubscriptions(t *testing.T) {
+	tier.Slow(t)
 	for _, limit := range []int{200, 1000} {
 		t.Run(strconv.Itoa(limit), func(t *testing.T) {
 			natstest.FakeTime(t, func(t *testing.T) {

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -75,6 +76,9 @@ type Bus struct {
 	deferred deferredReplies    // replies waiting for a reconnect
 	budget   subscriptionBudget // limits the extra subscriptions of all functions
 
+	serviceLinks serviceLinks
+	inboxes      sharedInboxes // for the replies to forwarded requests
+
 	servedMu     sync.Mutex          // guards served and refreshers
 	served       map[string]*Service // by function name; only functions that accept triggers
 	refreshers   []func()            // each makes one worker (see Work) recheck its JetStream consumer
@@ -108,7 +112,8 @@ func Over(nc *nats.Conn) (*Bus, error) {
 	return &Bus{link: l, account: kv.NewAccount(l, 0)}, nil
 }
 
-// Conn returns the underlying NATS connection.
+// Conn returns the underlying NATS connection. A Bus that serves many ops receives some of their
+// requests on further connections.
 func (b *Bus) Conn() *nats.Conn { return b.link.NC }
 
 // Dial opens another connection with the Bus's servers and credentials, which the caller must close.
@@ -136,8 +141,14 @@ func (b *Bus) Bucket(spec BucketSpec) *Bucket { return b.account.Bucket(spec) }
 // Stream is like [Bus.Bucket] for a JetStream stream.
 func (b *Bus) Stream(spec StreamSpec) *Stream { return b.account.Stream(spec) }
 
-// Close flushes published messages and closes the connection. It stops waiting when ctx is done.
-func (b *Bus) Close(ctx context.Context) error { return b.link.Close(ctx) }
+// Close flushes published messages and closes all connections. It stops waiting when ctx is done.
+func (b *Bus) Close(ctx context.Context) error {
+	var errs []error
+	for _, l := range b.links() {
+		errs = append(errs, l.Close(ctx))
+	}
+	return errors.Join(errs...)
+}
 
 // Follow watches one key until ctx is done. It calls observe with the current revision at the
 // start, after each change and after each reconnect, and with an error when the key becomes

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"muster/runtime/link"
 )
 
 // deferredReplies holds replies that became ready while the process was disconnected from NATS.
@@ -21,17 +23,18 @@ type deferredReplies struct {
 }
 
 type deferredReply struct {
+	link     *link.Link
 	msg      *nats.Msg
 	deadline time.Time // when the requester stops waiting; the reply is dropped after that
 }
 
-// sendReply publishes a reply. If the process is disconnected, it defers the reply until the next
-// connect and returns nil, unless maxInFlight replies are deferred already.
-func (b *Bus) sendReply(subject string, data []byte, header nats.Header, deadline time.Time) (err error) {
+// sendReply publishes a reply on l, which must have received the request. If l is disconnected, it defers
+// the reply until the next connect and returns nil, unless maxInFlight replies are deferred already.
+func (b *Bus) sendReply(l *link.Link, subject string, data []byte, header nats.Header, deadline time.Time) (err error) {
 	if header == nil {
-		err = b.link.NC.Publish(subject, data)
+		err = l.NC.Publish(subject, data)
 	} else {
-		err = b.link.NC.PublishMsg(&nats.Msg{Subject: subject, Data: data, Header: header})
+		err = l.NC.PublishMsg(&nats.Msg{Subject: subject, Data: data, Header: header})
 	}
 	if !errors.Is(err, nats.ErrReconnectBufExceeded) { // reconnect buffering is off: this means "disconnected"
 		return err
@@ -40,13 +43,13 @@ func (b *Bus) sendReply(subject string, data []byte, header nats.Header, deadlin
 	b.deferred.mu.Lock()
 	full := len(b.deferred.pending) == maxInFlight
 	if !full {
-		b.deferred.pending = append(b.deferred.pending, deferredReply{msg, deadline})
+		b.deferred.pending = append(b.deferred.pending, deferredReply{l, msg, deadline})
 	}
 	b.deferred.mu.Unlock()
 	if full {
 		return err
 	}
-	if b.link.NC.IsConnected() { // reconnected since the publish failed
+	if l.NC.IsConnected() { // reconnected since the publish failed
 		b.sendDeferred()
 	}
 	return nil
@@ -60,7 +63,7 @@ func (b *Bus) sendDeferred() {
 	b.deferred.mu.Unlock()
 	for _, r := range pending {
 		if time.Now().Before(r.deadline) {
-			if err := b.sendReply(r.msg.Subject, r.msg.Data, r.msg.Header, r.deadline); err != nil {
+			if err := b.sendReply(r.link, r.msg.Subject, r.msg.Data, r.msg.Header, r.deadline); err != nil {
 				b.link.Log.Warn("reply not sent", "cause", err)
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"muster/runtime/link"
 	"muster/runtime/payload"
 	"muster/runtime/pulse"
 	"muster/runtime/spec"
@@ -16,7 +17,8 @@ import (
 // responder, which delivers the outcome.
 type exchange struct {
 	service   *Service
-	path      string // the part of the subject that names the function
+	link      *link.Link // has received the request; nil for a trigger
+	path      string     // the part of the subject that names the function
 	responder responder
 	op        *Op
 	metrics   *opMetrics

@@ -280,7 +280,7 @@ func (e *extraSubscriptions) dispatch() {
 				continue
 			}
 			op := e.ops[strings.TrimPrefix(m.Sub.Subject, routed)]
-			e.service.receive(op, e.service.metrics[op.Name], strings.TrimPrefix(m.Subject, routed), m.Reply, m.Data, m.Header)
+			e.service.receive(e.service.bus.link, op, e.service.metrics[op.Name], strings.TrimPrefix(m.Subject, routed), m.Reply, m.Data, m.Header)
 		}
 	}
 }

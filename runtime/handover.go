@@ -17,7 +17,7 @@ func (s *Service) Deliver(m *nats.Msg, arrived time.Time) {
 	name, _, _ := strings.Cut(strings.TrimPrefix(m.Subject, wire.Subject(s.path, "")), ".")
 	for i := range s.fn.Ops {
 		if op := &s.fn.Ops[i]; op.Name == name {
-			s.receiveAt(arrived, op, s.metrics[name], m.Subject, m.Reply, m.Data, m.Header)
+			s.receiveAt(arrived, s.link, op, s.metrics[name], m.Subject, m.Reply, m.Data, m.Header)
 		}
 	}
 }

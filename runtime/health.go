@@ -19,13 +19,7 @@ import (
 // Checks runs the readiness checks behind /readyz for fns, which this process serves on b. The process
 // is ready if every check is OK. A bucket or stream that several functions share is listed once.
 func (b *Bus) Checks(ctx context.Context, fns []Function) []Check {
-	checks := []Check{{Name: "nats", OK: b.link.NC.IsConnected()}}
-	if !checks[0].OK {
-		checks[0].Detail = "not connected"
-		if err := b.link.NC.LastError(); err != nil {
-			checks[0].Detail += ": " + err.Error()
-		}
-	}
+	checks := []Check{b.checkLinks()}
 	if checks[0].OK && len(fns) > 0 {
 		checks = append(checks, b.checkPermissions(ctx, fns))
 	}

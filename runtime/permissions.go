@@ -39,7 +39,7 @@ func (b *Bus) checkPermissions(ctx context.Context, fns []Function) Check {
 		c.OK, c.Detail = false, wire.PermissionDenied+": this user may not "+strings.Join(missing, "; ")
 	} else if missing := missingPermissions(&info, PermissionsOf(fns, b.inboxPrefix())); len(missing) > 0 {
 		c.Detail = "newer features are disabled; run muster perms again, reload the servers and restart this process. This user may not " + strings.Join(missing, "; ")
-	} else if denied := b.link.DeniedSubscription(); denied != "" {
+	} else if denied := b.deniedSubscription(); denied != "" {
 		c.Detail = "restart this process: the permissions are correct now, but it was earlier denied a subscription to " + denied
 	}
 	return c

@@ -143,7 +143,7 @@ func (x *exchange) send(data []byte, header nats.Header) bool {
 	}
 	// While NATS is disconnected, sendReply queues the reply for the next connect. The last
 	// argument is the caller's deadline, after which a queued reply is useless.
-	err := x.service.bus.sendReply(x.in.Reply, data, header, x.in.Arrived.Add(x.in.Timeout))
+	err := x.service.bus.sendReply(x.link, x.in.Reply, data, header, x.in.Arrived.Add(x.in.Timeout))
 	if err != nil {
 		x.service.log.Warn("reply not sent", "subject", x.in.Subject, "cause", err)
 	}

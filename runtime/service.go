@@ -21,6 +21,7 @@ import (
 	"muster/internal/custom"
 	"muster/internal/health"
 	"muster/internal/release"
+	"muster/runtime/link"
 	"muster/runtime/spec"
 	"muster/runtime/trigger"
 	"muster/wire"
@@ -45,6 +46,7 @@ type Service struct {
 	bus      *Bus     // the process's NATS connection and buckets, shared by its services
 	log      *slog.Logger
 	micro    micro.Service
+	link     *link.Link // the connection of micro; everything else uses the first one of bus
 	metrics  map[string]*opMetrics
 	triggers *trigger.Triggers   // nil if the function accepts no triggers
 	queues   []*trigger.Triggers // triggers, followed by the consumer of the function's jobs if it has any
@@ -66,11 +68,6 @@ type Service struct {
 	deadlines     *deadlineTracker // times out the requests in flight
 }
 
-// microSubscriptions is the number of subscriptions that a micro service holds in addition to its
-// endpoints: PING, INFO and STATS, each for all services, for the service name and for the
-// instance.
-const microSubscriptions = 9
-
 // Serve starts fn as a micro service. If the bus is connected, Serve returns once the server has
 // the subscriptions. Otherwise it returns without waiting, and the subscriptions are sent on
 // connect.
@@ -85,7 +82,11 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	}
 	declared := fn
 	fn = spec.WithSchema(fn)
-	s := &Service{fn: fn, declared: declared, path: fn.Path(), bus: b, log: b.link.Log.With("function", fn.Name), metrics: newMetrics(reg, fn), deadlines: newDeadlineTracker(), unsubscribed: make(chan struct{})}
+	l, err := b.linkFor(&fn)
+	if err != nil {
+		return nil, err
+	}
+	s := &Service{fn: fn, link: l, declared: declared, path: fn.Path(), bus: b, log: b.link.Log.With("function", fn.Name), metrics: newMetrics(reg, fn), deadlines: newDeadlineTracker(), unsubscribed: make(chan struct{})}
 	s.markUnsubscribed = sync.OnceFunc(func() { close(s.unsubscribed) })
 	for _, task := range fn.Tasks {
 		s.workers.Go(func() { task(b.link.Feeding) }) // Stop cancels the Feeding context
@@ -94,7 +95,9 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	// Ops with side effects need the stall detector, so that they can reject requests that expired
 	// while this process or its server was paused.
 	if slices.ContainsFunc(fn.Ops, func(o Op) bool { return fn.Acts(&o) }) {
-		b.link.Pulse.Start(b.link.Closing, b.link.NC, b.link.Log, &b.link.Work)
+		for _, l := range b.links() {
+			l.Pulse.Start(l.Closing, l.NC, l.Log, &l.Work)
+		}
 	}
 	if fn.Triggerable() && !fn.Custom { // false if fn is read-only or runs on a hive or sled
 		var err error
@@ -113,7 +116,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	stats := &microStats{metrics: s.metrics, counters: map[string]*micro.EndpointStats{}}
 	metadata := map[string]string{"function": fn.Name, release.Key: release.Current, health.ReplicaKey: b.id}
 	maps.Copy(metadata, fn.Metadata)
-	svc, err := micro.AddService(b.link.NC, micro.Config{
+	svc, err := micro.AddService(l.NC, micro.Config{
 		Name: wire.Service(fn.Name), Version: version, Description: fn.Description,
 		QueueGroup:   wire.QueueGroup(fn.Name),
 		Metadata:     metadata,
@@ -133,12 +136,12 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		}
 	}
 	svc.Stats() // registers every endpoint with stats, so that the first STATS reply is already correct
-	if b.link.NC.IsConnected() {
+	if l.NC.IsConnected() {
 		flush, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		// Cancellation is not an error here. The service may have accepted requests already, so
 		// Serve must return it to the caller, which can then stop it gracefully.
-		if err := b.link.NC.FlushWithContext(flush); err != nil && b.link.NC.IsConnected() && !errors.Is(err, context.Canceled) {
+		if err := l.NC.FlushWithContext(flush); err != nil && l.NC.IsConnected() && !errors.Is(err, context.Canceled) {
 			return nil, fmt.Errorf("flush subscriptions of %s: %w", fn.Name, err)
 		}
 	}
@@ -209,7 +212,7 @@ func isReady(fn *Function) bool {
 func (s *Service) addEndpoint(op *Op) error {
 	m := s.metrics[op.Name]
 	err := s.micro.AddEndpoint(op.Name, micro.HandlerFunc(func(r micro.Request) {
-		s.receive(op, m, r.Subject(), r.Reply(), r.Data(), nats.Header(r.Headers()))
+		s.receive(s.link, op, m, r.Subject(), r.Reply(), r.Data(), nats.Header(r.Headers()))
 	}),
 		micro.WithEndpointSubject(wire.RequestSubjects(s.path, op.Name, len(op.IDs))),
 		micro.WithEndpointPendingLimits(pendingMessages, pendingBytes),
@@ -226,13 +229,13 @@ func (s *Service) addEndpoint(op *Op) error {
 
 // receive admits a request and starts its handler. It runs on the subscription's goroutine and must
 // not block. The micro library reads its Request after the callback returns, so a handler that
-// outlives the callback must not touch the Request. Replies are published on the connection
-// instead.
-func (s *Service) receive(op *Op, m *opMetrics, subject, reply string, data []byte, header nats.Header) {
-	s.receiveAt(time.Now(), op, m, subject, reply, data, header)
+// outlives the callback must not touch the Request. Replies are published on l instead, which has
+// received the request.
+func (s *Service) receive(l *link.Link, op *Op, m *opMetrics, subject, reply string, data []byte, header nats.Header) {
+	s.receiveAt(time.Now(), l, op, m, subject, reply, data, header)
 }
 
-func (s *Service) receiveAt(arrived time.Time, op *Op, m *opMetrics, subject, reply string, data []byte, header nats.Header) {
+func (s *Service) receiveAt(arrived time.Time, l *link.Link, op *Op, m *opMetrics, subject, reply string, data []byte, header nats.Header) {
 	// Drop the message unless its reply subject is an inbox. Any other message has no waiting
 	// caller: it was a plain publish or was delivered by a stream. Its reply subject may even
 	// belong to a stream, which would store the reply.
@@ -249,9 +252,9 @@ func (s *Service) receiveAt(arrived time.Time, op *Op, m *opMetrics, subject, re
 	// have been sent, so that they are rejected if their deadline has passed. Reads are harmless,
 	// so they are served in case the caller is still waiting.
 	if s.fn.Acts(op) {
-		arrived = s.bus.link.Pulse.Sent(arrived)
+		arrived = l.Pulse.Sent(arrived)
 	}
-	x := &exchange{service: s, path: s.path, responder: requestResponder{}, op: op, metrics: m, in: spec.Inbound{
+	x := &exchange{service: s, link: l, path: s.path, responder: requestResponder{}, op: op, metrics: m, in: spec.Inbound{
 		Subject: subject, Reply: reply, Data: data, Header: spec.CanonicalHeaders(header), Arrived: arrived,
 	}}
 	x.startSpan()
@@ -318,19 +321,8 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 	for _, s := range services {
 		s.workers.Wait()
 	}
-	// micro's Stop returns before its subscriptions are drained, so poll the connection's
-	// subscription count until they are gone.
-	otherSubs := b.link.NC.NumSubscriptions()
-	for _, s := range services {
-		otherSubs -= microSubscriptions + len(s.fn.Ops)
-		if err := s.micro.Stop(); err != nil {
-			return fmt.Errorf("stop service %s: %w", s.fn.Name, err)
-		}
-	}
-	for b.link.NC.IsConnected() && b.link.NC.NumSubscriptions() > max(otherSubs, 0) {
-		if !ctxtime.Sleep(ctx, 5*time.Millisecond) {
-			return fmt.Errorf("drain subscriptions: %w", ctx.Err())
-		}
+	if err := unsubscribe(ctx, services); err != nil {
+		return err
 	}
 	// A subscription counts as drained when its last message is dequeued, which is slightly before
 	// receive has added that message to s.handlers. Pause, so that s.handlers.Wait covers it.
@@ -355,4 +347,29 @@ func (b *Bus) Stop(ctx context.Context, services ...*Service) error {
 	case <-ctx.Done():
 		return fmt.Errorf("wait for in-flight requests: %w", ctx.Err())
 	}
+}
+
+// unsubscribe stops the micro services. micro's Stop returns before its subscriptions are drained, so
+// unsubscribe polls each connection's subscription count until they are gone.
+func unsubscribe(ctx context.Context, services []*Service) error {
+	otherSubs := map[*nats.Conn]int{}
+	for _, s := range services {
+		otherSubs[s.link.NC] = s.link.NC.NumSubscriptions()
+	}
+
+	for _, s := range services {
+		otherSubs[s.link.NC] -= subscriptionsOf(&s.fn)
+		if err := s.micro.Stop(); err != nil {
+			return fmt.Errorf("stop service %s: %w", s.fn.Name, err)
+		}
+	}
+
+	for nc, others := range otherSubs {
+		for nc.IsConnected() && nc.NumSubscriptions() > max(others, 0) {
+			if !ctxtime.Sleep(ctx, 5*time.Millisecond) {
+				return fmt.Errorf("drain subscriptions: %w", ctx.Err())
+			}
+		}
+	}
+	return nil
 }

@@ -19,6 +19,7 @@ package registry
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"slices"
 	"time"
 
@@ -44,6 +45,7 @@ type registry struct {
 	entries *store.Store[*entry]
 	dead    trigger.DeadLetters
 	now     func() time.Time // by the NATS server's clock
+	inbox   string           // the prefix of this replica's reply subjects for sends
 
 	nodes       deployment.Nodes
 	deployments *store.Store[*deployment.Record]
@@ -56,6 +58,7 @@ func New(deps Deps) runtime.Function {
 		bucket := deps.Bus.Bucket(spec.Functions)
 		r.entries, r.now = runtime.Store(bucket, entryCodec), bucket.Now
 		r.dead.JS = deps.Bus.Account().Link().JS
+		r.inbox = custom.RegistryReplies + "." + rand.Text()
 	}
 	if deps.Nodes != nil {
 		r.deployments = runtime.Store(deps.Bus.Bucket(spec.Deployments), DeploymentCodec)

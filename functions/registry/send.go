@@ -45,7 +45,7 @@ func (r *registry) send(ctx context.Context, req *runtime.Request[wire.Raw]) (an
 	}
 	// Every custom function may publish to the reply subject, so that must be unguessable.
 	var reply jsontext.Value
-	err := r.bus.Forward(ctx, wire.Subject(target, op, send.Keys...), custom.RegistryReplies+"."+rand.Text(), header, send.Body, &reply)
+	err := r.bus.Forward(ctx, wire.Subject(target, op, send.Keys...), r.inbox+"."+rand.Text(), header, send.Body, &reply)
 	if _, isReply := errors.AsType[*wire.Error](err); err != nil && !isReply {
 		return nil, wire.Errorf(wire.Unavailable, "%s.%s does not reply; check that the function runs and has that op", target, op).Because(err)
 	}
