@@ -16,7 +16,7 @@ import (
 // TestSystems type-checks what docs/install.md says compiles on other systems. That takes seconds,
 // whereas cross-compiling takes minutes.
 func TestSystems(t *testing.T) {
-	tier.Slow(t)
+	tier.Full(t)
 	t.Chdir(checkout.Root())
 	for system, packages := range map[string]string{
 		"linux/arm64":   "muster/cmd/muster",

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -117,6 +118,7 @@ func TestRun_KillsChildrenThatIgnoreSIGTERM(t *testing.T) {
 // The command's shell dies of SIGTERM at once. Its foreground child, whose output is redirected,
 // still gets the grace period.
 func TestRun_GivesChildrenTheGracePeriod(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())

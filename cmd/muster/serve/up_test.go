@@ -12,6 +12,7 @@ import (
 
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/cli/clitest"
+	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 )
 
@@ -28,6 +29,7 @@ func callRetrying(t *testing.T, url string, args ...string) (r clitest.Result) {
 }
 
 func TestUp(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	store := filepath.Join(t.TempDir(), "store")
 	args := []string{"up", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--store", store}
