@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -116,6 +117,26 @@ func TestReplicas_AreNotReadyWithoutTheirSecondConnection(t *testing.T) {
 		}
 
 		other.Close()
+		time.Sleep(15 * time.Second)
+		r.checkServes(t)
+	})
+}
+
+// The functions on the second connection could only fail, so they must leave the requests to other replicas.
+func TestReplicas_TakeNoRequestsWithoutTheirFirstConnection(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		r := serveLimited(t, 2)
+
+		if err := r.node.Server().DisconnectClientByID(r.connections(t)[0].Cid); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Millisecond) // less than the delay before a reconnect
+		for _, function := range builtin.Names() {
+			if _, err := r.caller.Request(wire.Subject(function, "schema"), nil, time.Second); !errors.Is(err, nats.ErrNoResponders) {
+				t.Errorf("a request to %s: %v, want no responders", function, err)
+			}
+		}
+
 		time.Sleep(15 * time.Second)
 		r.checkServes(t)
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -144,7 +145,7 @@ func (b *Bus) Stream(spec StreamSpec) *Stream { return b.account.Stream(spec) }
 // Close flushes published messages and closes all connections. It stops waiting when ctx is done.
 func (b *Bus) Close(ctx context.Context) error {
 	var errs []error
-	for _, l := range b.links() {
+	for _, l := range slices.Backward(b.links()) { // closing the first would drop the others
 		errs = append(errs, l.Close(ctx))
 	}
 	return errors.Join(errs...)
@@ -197,6 +198,7 @@ func (b *Bus) connectionChanged(connected bool) {
 	if connected {
 		b.sendDeferred()
 	}
+	b.followFirstLink(connected)
 }
 
 // register records s as the service that handles its function's triggers.

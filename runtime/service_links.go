@@ -1,16 +1,21 @@
 package runtime
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync"
+
+	"github.com/nats-io/nats.go"
 
 	"muster/runtime/link"
 )
 
 // This file spreads a process's micro services over NATS connections. A replica must work with a
 // max_subscriptions of 200, which counts for each connection, and all built-in functions together need
-// about that many. A further connection only receives requests and sends their replies.
+// about that many. A further connection only receives requests and sends their replies. Its handlers use
+// the first one, so it stays disconnected while that is, and other replicas get the requests.
 
 const (
 	// microSubscriptions is the number of subscriptions that a micro service holds in addition to its
@@ -59,7 +64,7 @@ func (b *Bus) linkFor(fn *Function) (*link.Link, error) {
 		}
 	})
 	wasConnected := newest.NC.IsConnected()
-	if err := l.Dial(fmt.Sprintf("%s (%d)", b.link.NC.Opts.Name, number), b.budget.dial); err != nil {
+	if err := l.Dial(fmt.Sprintf("%s (%d)", b.link.NC.Opts.Name, number), b.dialFurther); err != nil {
 		return nil, err
 	}
 
@@ -71,6 +76,41 @@ func (b *Bus) linkFor(fn *Function) (*link.Link, error) {
 
 	b.serviceLinks.add(l, needed)
 	return l, nil
+}
+
+// dialFurther opens a connection that connects and reconnects only while the first is connected.
+func (b *Bus) dialFurther(options ...nats.Option) (*nats.Conn, error) {
+	afterFirst := func(o *nats.Options) error {
+		dialer := o.CustomDialer
+		if dialer == nil {
+			dialer = &net.Dialer{Timeout: o.Timeout}
+		}
+		o.CustomDialer = furtherDialer{first: b.link.NC, dialer: dialer}
+		return nil
+	}
+	return b.budget.dial(append(options, afterFirst)...)
+}
+
+type furtherDialer struct {
+	first  *nats.Conn
+	dialer nats.CustomDialer
+}
+
+func (d furtherDialer) Dial(network, address string) (net.Conn, error) {
+	if !d.first.IsConnected() {
+		return nil, errors.New("the first connection is not connected")
+	}
+	return d.dialer.Dial(network, address)
+}
+
+// followFirstLink drops the further connections when the first is lost, and ends their wait for the next
+// attempt when it is back.
+func (b *Bus) followFirstLink(connected bool) {
+	for _, l := range b.links()[1:] {
+		if l.NC.IsConnected() != connected {
+			_ = l.NC.ForceReconnect() // fails only if the connection is closed
+		}
+	}
 }
 
 // reserve takes n subscriptions of the newest connection, and reports whether that had room. An unused
