@@ -18,7 +18,7 @@ import (
 
 var tiers = []string{"quick", "slow", "full"}
 
-// Slow skips a test in the quick tier. It is for tests that take more than about a second, or that
+// Slow skips a test in the quick tier. It is for tests that take more than half a second, or that
 // need more than Go.
 func Slow(t testing.TB) {
 	t.Helper()
