@@ -40,40 +40,52 @@ var conditions = []struct {
 	}},
 }
 
-// explore checks a fleet with up to budget disruptions. fleet has one character per hive: "?" takes
-// any condition, "+" always follows its declaration, and "!" is like "?" but was left unhealthy by
-// an earlier rollout.
-func explore(t *testing.T, fleet string, budget int) {
-	hives := len(fleet)
+// A fleet has one character per hive: "?" takes any condition, "~" is only good, off or silent, "+" always
+// follows its declaration, and "!" is like "?" but was left unhealthy by an earlier rollout.
+var conditionCounts = map[rune]int{'?': len(conditions), '!': len(conditions), '~': 3, '+': 1}
+
+// secondsOf returns every way in which one second can pass in a fleet.
+func secondsOf(fleet string) []event {
 	seconds := []event{{"", func(w *world) { w.advanceTime(second) }}}
-	for i := range hives {
+	for i, kind := range fleet {
 		var longer []event
 		for _, s := range seconds {
-			for _, c := range conditions {
+			for _, c := range conditions[:conditionCounts[kind]] {
 				longer = append(longer, event{s.name + " " + c.name, func(w *world) { s.do(w); c.set(w, i) }})
-				if fleet[i] == '+' {
-					break
-				}
 			}
 		}
 		seconds = longer
 	}
+	return seconds
+}
+
+// worldsOf returns a new rollout over a fleet for each kind of plan.
+func worldsOf(fleet string) (worlds []*world) {
 	for _, p := range []Plan{
 		{MaxOff: 1, Steps: []string{"1", "100%"}, OnFailure: wire.OnFailureReturn},
 		{MaxOff: 2, Steps: []string{"1", "100%"}, OnFailure: wire.OnFailureHalt},
-		{MaxOff: hives, Steps: []string{"100%"}, OnFailure: wire.OnFailureReturn},
+		{MaxOff: len(fleet), Steps: []string{"100%"}, OnFailure: wire.OnFailureReturn},
 	} {
 		p.HealthyFor, p.Deadline = second, 2*second
-		e := explorer{t: t, disruptions: disruptions(hives), seconds: seconds, seen: map[string]bool{}, states: map[wire.RolloutStage]int{}}
-		w := newWorld(hives, p)
-		for i := range hives {
-			if fleet[i] == '!' {
+		w := newWorld(len(fleet), p)
+		for i, kind := range fleet {
+			if kind == '!' {
 				w.inherit(i)
 			}
 		}
+		worlds = append(worlds, w)
+	}
+	return worlds
+}
+
+// explore checks a fleet with up to budget disruptions.
+func explore(t *testing.T, fleet string, budget int) {
+	for _, w := range worldsOf(fleet) {
+		e := explorer{t: t, disruptions: disruptions(len(fleet)), seconds: secondsOf(fleet), seen: map[string]bool{}, states: map[wire.RolloutStage]int{}}
 		e.visit(w, budget)
-		t.Logf("%s, %d disruptions, max_off %d: %d states, %v", fleet, budget, p.MaxOff, len(e.seen), e.states)
-		if e.states[wire.RolloutDone] == 0 || p.MaxOff < hives && e.states[wire.RolloutHalted]+e.states[wire.RolloutReturned] == 0 {
+
+		t.Logf("%s, %d disruptions, max_off %d: %d states, %v", fleet, budget, w.Plan.MaxOff, len(e.seen), e.states)
+		if e.states[wire.RolloutDone] == 0 || w.Plan.MaxOff < len(fleet) && e.states[wire.RolloutHalted]+e.states[wire.RolloutReturned] == 0 {
 			t.Error("the rollout never succeeds, or never fails")
 		}
 	}
@@ -132,7 +144,7 @@ func (w *world) key(budget int) string {
 	for i, h := range w.hives {
 		actual := w.hosts[i]
 		k = append(append(k, h.Phase...), flags(h.Left != "", actual.manualRev != 0, actual.changeRev != 0, actual.rollbackRev != 0, actual.cancelled, actual.delayed, h.At == actual.revision))
-		k = append(k, flags(h.Inherited, actual.inherited, h.Slot, actual.stopped, actual.downFor == 0, actual.downFor == forever), byte(actual.condition))
+		k = append(k, flags(h.Inherited, actual.inherited, h.Slot, actual.stopped, actual.downFor == 0, actual.downFor == forever, actual.servedWhenSent), byte(actual.condition))
 		if h.Left != "" && !h.Inherited {
 			continue
 		}

@@ -86,7 +86,9 @@ func (w *world) checkPass(p *Pass) {
 	}
 	changed, proven, failed := 0, false, 0
 	for i, h := range p.Hives {
-		if h.Left == "" && h.Phase != Waiting {
+		// A hive that was changed by hand has given up its place in the step, although a rollback includes it.
+		includedAgain := p.isReverting() && w.hosts[i].manualRev != 0
+		if h.Left == "" && h.Phase != Waiting && !includedAgain {
 			changed++
 		}
 		if h.Left == "" && h.Failed {

@@ -23,6 +23,9 @@
 // A silent hive is the exception to the first property, because it can neither show that it serves
 // nor give a slot back. It is changed last and without a slot, or left to its app's catch-up.
 //
+// Whether an instance serves is judged when its change is sent. If a dead instance recovers while that
+// request is under way, the change stops it without a slot, and a rollback does not wait for it.
+//
 // docs/rollouts.md describes the rules.
 package machine
 
@@ -46,6 +49,7 @@ type Pass struct {
 // Advance updates the record and the hives from the observations and from the results of this
 // pass's [Pass.Requests]. It then selects the next hives to change or roll back.
 func (p *Pass) Advance(results []Result) {
+	previousPass := p.Looked
 	waited := p.refresh(results)
 	waited += p.Lonely
 	p.Lonely = 0 // the branches that keep waiting for a first healthy hive store it again
@@ -58,6 +62,7 @@ func (p *Pass) Advance(results []Result) {
 	}
 	if p.State == wire.RolloutReturning {
 		p.resetDeadlines()
+		p.includeTouched(previousPass)
 		waitingFor = p.rollBack(waited)
 	} else if p.State == wire.RolloutHalted && p.RollbackFailure != "" {
 		p.endRollbackIfRecovered()

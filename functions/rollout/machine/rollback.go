@@ -43,6 +43,16 @@ func (p *Pass) rollBack(waited Millis) (waitingFor string) {
 	return ""
 }
 
+// includeTouched updates the health of the changed hives that were skipped because of another writer. A
+// rollback does not skip them, and one that begins in this pass would otherwise act on their old health.
+func (p *Pass) includeTouched(previousPass Millis) {
+	for i := range p.Hives {
+		if h := &p.Hives[i]; h.Phase == Changed && h.Left == Touched {
+			p.updateHealth(i, previousPass)
+		}
+	}
+}
+
 // describeFirst returns the problem of the first of the given hives, as a suffix for a message.
 func (p *Pass) describeFirst(hives []int) string {
 	if problem := p.observation(hives[0]).problem(); problem != "" {

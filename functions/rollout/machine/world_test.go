@@ -28,6 +28,7 @@ type host struct {
 	manualRev              uint64 // revision of an operator's change to the same agent; 0 for none
 	cancelled              bool   // the rollout has cancelled its change
 	delayed                bool   // a request for the change is delayed in the network
+	servedWhenSent         bool   // the instance served when that request was sent
 
 	condition  Condition
 	downFor    Millis // as in an Observation
@@ -164,7 +165,9 @@ func (w *world) reconcile(f passFault) {
 	for _, o := range pass.Requests() {
 		w.checkRequest(o)
 		if f == requestsDelayed {
-			w.hosts[o.Hive].delayed = w.hosts[o.Hive].delayed || o.Verb == Write
+			h := &w.hosts[o.Hive]
+			h.delayed = h.delayed || o.Verb == Write
+			h.servedWhenSent = h.servedWhenSent || o.Verb == Write && h.serves()
 		} else if a := w.execute(o); f == noFault {
 			results = append(results, a)
 		}
@@ -225,10 +228,14 @@ func (h *host) acceptsChange() bool { return h.changeRev == 0 && h.manualRev == 
 func (w *world) deliverDelayed() {
 	for i := range w.hosts {
 		h := &w.hosts[i]
-		if h.delayed && h.acceptsChange() {
+		switch {
+		case !h.delayed || !h.acceptsChange():
+		case w.hives[i].Slot || h.servedWhenSent:
 			h.changeRev = w.write(i)
+		default: // it was sent to a dead instance; see the package comment
+			h.changeRev = w.declare(i)
 		}
-		h.delayed = false
+		h.delayed, h.servedWhenSent = false, false
 	}
 }
 
