@@ -65,6 +65,7 @@ func (c *Client) forEachCaller(n int, do func(*caller) error) error {
 func (c *Client) Run(args RunArgs, reply *RunReply) error {
 	w := allWorkloads[slices.IndexFunc(allWorkloads, func(w workload) bool { return w.name == args.Workload })]
 	var mu sync.Mutex
+	var late []time.Duration // latencies of the replies that came after the end
 	begin := time.Now().Add(args.Time / 5)
 	end := begin.Add(args.Time)
 	err := c.forEachCaller(args.Callers, func(cl *caller) error {
@@ -80,14 +81,24 @@ func (c *Client) Run(args RunArgs, reply *RunReply) error {
 			}
 			mu.Lock()
 			reply.Total++
-			if now := time.Now(); now.After(begin) && now.Before(end) {
+			switch now := time.Now(); {
+			case !now.Before(end):
+				late = append(late, now.Sub(sent))
+			case now.After(begin):
 				reply.Latencies = append(reply.Latencies, now.Sub(sent))
 			}
 			mu.Unlock()
 		}
 		return nil
 	})
+
 	reply.Duration = args.Time
+	// On a slow disk, one request can outlast a short measurement, which would then show a rate of zero.
+	if len(reply.Latencies) == 0 {
+		reply.Latencies = late
+		reply.Duration = time.Since(begin)
+	}
+
 	if m, ok := c.callers[0].store.(musterStore); ok && err == nil {
 		var waited time.Duration
 		waited, err = m.awaitEvents()
