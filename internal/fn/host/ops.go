@@ -14,7 +14,6 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/internal/fn/core"
-	"muster/internal/parallel"
 	"muster/internal/schema"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -204,44 +203,4 @@ func (h *host) view(ctx context.Context, r *spec.Request[struct{}], respond func
 			answer()
 		}
 	})
-}
-
-type listReply struct {
-	Records []listLine `json:"records"`
-	Next    string     `json:"next"`
-}
-
-type listLine struct {
-	Key      string    `json:"key"`
-	Revision uint64    `json:"revision"`
-	Updated  time.Time `json:"updated"`
-}
-
-// list returns a page of keys. Deleted keys count towards the limit, so a page may be short.
-func (h *host) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
-	limit, err := spec.CheckPage(wire.Page{Limit: r.Body.Limit}, 1)
-	if err == nil && r.Body.After != "" {
-		err = wire.CheckKey("after", r.Body.After)
-	}
-	if err != nil {
-		return nil, err
-	}
-	keys, err := h.records.Keys(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var page listReply
-	keys, page.Next = spec.CutPage(keys, wire.EscapeKey(r.Body.After), limit)
-	page.Next = core.KeyOf(page.Next)
-	page.Records, err = parallel.Map(ctx, keys, func(ctx context.Context, key string) (listLine, error) {
-		rev, err := store.Read(ctx, h.bucket, key)
-		// An unreadable record does not expire.
-		decode := func() error { _, err := h.def.Decode(rev.Value); return err }
-		if rev.Absent() || h.def.Expired(rev.Time, h.now()) && store.CatchPanic(decode) == nil {
-			return listLine{}, err
-		}
-		return listLine{core.KeyOf(key), rev.Revision, rev.Time}, err
-	})
-	page.Records = slices.DeleteFunc(page.Records, func(l listLine) bool { return l.Key == "" })
-	return page, err
 }
