@@ -21,6 +21,7 @@ import (
 //go:embed internal/fn/fetch/*[^t].go
 //go:embed internal/fn/protocol/*[^t].go
 //go:embed internal/fn/host/*[^t].go internal/fn/host/*[^s]t.go internal/fn/host/host.go
+//go:embed internal/fn/share/*[^t].go
 //go:embed internal/fn/source/*[^t].go
 //go:embed internal/cron/*[^t].go
 //go:embed internal/ctxtime/*[^t].go
@@ -30,6 +31,7 @@ import (
 //go:embed internal/fleet/*[^t].go
 //go:embed internal/gctune/*[^t].go
 //go:embed internal/health/*[^t].go internal/health/*[^s]t.go
+//go:embed internal/msgid/*[^t].go
 //go:embed internal/network/*[^t].go
 //go:embed internal/parallel/*[^t].go
 //go:embed internal/rawjson/*[^t].go

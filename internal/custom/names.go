@@ -73,6 +73,9 @@ func Jobs(function string) string { return function + jobsSuffix }
 
 const jobsSuffix = "_jobs"
 
+// FunctionOf returns the function whose triggers or jobs a queue holds.
+func FunctionOf(queue string) string { return strings.TrimSuffix(queue, jobsSuffix) }
+
 // JobKeys returns the tokens that follow a job's name in its subject. There are two, so that the
 // permission to trigger the ops of any custom function, which have one key, does not cover jobs.
 func JobKeys(key string) []string { return []string{"for", key} }
@@ -86,4 +89,4 @@ func Source(function string) string { return wire.EventSource("fn/" + function) 
 
 // IsQueue reports whether name, from the subject of a trigger, may be that of a custom function or
 // of its jobs.
-func IsQueue(name string) bool { return CheckName(strings.TrimSuffix(name, jobsSuffix)) == nil }
+func IsQueue(name string) bool { return CheckName(FunctionOf(name)) == nil }

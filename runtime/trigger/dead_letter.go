@@ -12,7 +12,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/runtime/queue"
-	"muster/runtime/server"
 	"muster/wire"
 )
 
@@ -121,11 +120,7 @@ func (d *Delivery) publishDeadLetter() {
 		return
 	}
 	letter := newDeadLetter(&nats.Msg{Subject: d.Subject, Header: d.Header, Data: d.Data}, d.reason, d.deliveries(), d.Seq, d.Stored, d.triggers.link.NC.MaxPayload())
-	d.triggers.link.Requests.Send(letter, func(reply *nats.Msg, err error) {
-		isNew := false
-		if err == nil {
-			isNew, err = server.DecodeAck(reply) // isNew is false if the server discarded a duplicate
-		}
+	d.triggers.sendLetter(letter, func(isNew bool, err error) {
 		if err != nil {
 			d.triggers.keepForRetry(d, err)
 			return

@@ -96,7 +96,7 @@ func (d DeadLetters) Replay(ctx context.Context, n uint64) (wire.DeadLetterRemov
 	defer cancel()
 	written.Mark(ctx)
 	id := "dead-" + strconv.FormatInt(s.CachedInfo().Created.UnixNano(), 36) + "-" + strconv.FormatUint(n, 10)
-	if _, err := d.JS.PublishMsg(ctx, trigger, jetstream.WithMsgID(id)); err != nil {
+	if _, err := publishWithID(ctx, d.JS, trigger, id); err != nil {
 		return wire.DeadLetterRemoved{}, server.AsUnavailable("stream "+wire.StreamTriggers, err)
 	}
 	return wire.DeadLetterRemoved{Number: n, Changed: true, Trigger: trigger.Subject}, d.remove(ctx, s, n)

@@ -143,7 +143,7 @@ func (t *Triggers) deadLetterUnroutable(ctx context.Context, s jetstream.Stream,
 		wire.TriggerSubject("<function>", "<op>"), strings.Join(wire.Triggerable(), ", "))
 	// The delivery count is 0, because no consumer received the trigger.
 	letter := newDeadLetter(&nats.Msg{Subject: subject, Header: header, Data: m.Data}, e, 0, m.Seq, m.Time, t.link.NC.MaxPayload())
-	if _, err := t.link.JS.PublishMsg(ctx, letter); err != nil {
+	if _, err := publishWithID(ctx, t.link.JS, letter, letter.Header.Get(nats.MsgIdHdr)); err != nil {
 		return fmt.Errorf("store dead letter: %w", err)
 	}
 	switch err := s.DeleteMsg(ctx, m.Seq); {

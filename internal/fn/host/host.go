@@ -30,6 +30,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/fn/core"
+	"muster/internal/fn/share"
 	"muster/internal/scan"
 	"muster/runtime"
 	"muster/runtime/spec"
@@ -59,6 +60,7 @@ type host struct {
 	readable   readableCheck
 	space      *space
 	sources    *sources
+	meter      *share.Meter
 }
 
 func newHost(def *core.Function, bus *runtime.Bus, log *slog.Logger) *host {
@@ -75,6 +77,7 @@ func newHost(def *core.Function, bus *runtime.Bus, log *slog.Logger) *host {
 		Isolated: true, NoteOnly: true,
 	})
 	h.timers, h.space, h.sources = newTimers(h), newSpace(h), newSources(h)
+	h.meter = newMeter(h)
 	for _, kind := range slices.Sorted(maps.Keys(def.Reactions)) {
 		h.reactions = append(h.reactions, &reaction{host: h, kind: kind})
 	}

@@ -11,26 +11,17 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
-	"muster/internal/ctxtime"
 	"muster/internal/custom"
 	"muster/internal/fn/core"
-	"muster/internal/parallel"
-	"muster/runtime/backoff"
 	"muster/runtime/server"
 	"muster/runtime/store"
 	"muster/runtime/trigger"
 	"muster/wire"
 )
 
-// This file relays the outbox to the triggers stream, whose consumers do the retrying. An entry
-// therefore never waits for its target, and the relay can purge everything that it has passed. If a
-// replica dies first, its successor publishes the entries again with the same ids.
+// This file defines the entries of the outbox, which outbox_relay.go publishes.
 
-const (
-	outboxPrefix  = "_out."
-	purgeInterval = time.Second
-	maxPublishes  = 64 // in flight
-)
+const outboxPrefix = "_out."
 
 func outboxEntry(messages []core.Message) (store.Entry, error) {
 	value, err := encode("the sends and effects", messages)
@@ -79,60 +70,6 @@ func (h *host) writeRevision(ctx context.Context, entries []store.Entry) (uint64
 	return revision, err
 }
 
-// relay publishes the outbox's messages until ctx ends.
-func (h *host) relay(ctx context.Context) {
-	f := follower{host: h, filter: outboxPrefix + "*", wake: h.outboxWake}
-	var purged uint64
-	var purgedAt time.Time
-	purge := func(ctx context.Context) {
-		// The revisions of a recreated bucket are unrelated to f.after.
-		if purgedAt = time.Now(); f.after != purged && f.after > 0 && h.bucket.LastPoll().Past == f.resets && h.bucket.Purge(ctx, f.filter, f.after) == nil {
-			purged = f.after
-		}
-	}
-	defer purge(context.WithoutCancel(ctx))
-	for ctx.Err() == nil {
-		if time.Since(purgedAt) >= purgeInterval {
-			purge(ctx)
-		}
-		if !h.preferred.Load() {
-			ctxtime.Sleep(ctx, pollInterval)
-		} else if entries := f.next(ctx); len(entries) > 0 && h.publishAll(ctx, entries) {
-			f.after = entries[len(entries)-1].Revision
-		}
-	}
-}
-
-// publishAll publishes the messages of outbox entries. It retries until it has succeeded, or returns
-// false when ctx ends.
-func (h *host) publishAll(ctx context.Context, entries []wire.Revision) bool {
-	var pending []*core.Message
-	for _, e := range entries {
-		var messages []*core.Message
-		if !e.Marker && (json.Unmarshal(e.Value, &messages) != nil || slices.ContainsFunc(messages, isMalformed)) {
-			messages = []*core.Message{new(h.unreadable(e))}
-		}
-		pending = append(pending, messages...)
-	}
-	for failures := 0; ; failures++ {
-		err := parallel.ForEach(len(pending), maxPublishes, func(i int) error {
-			err := h.publish(ctx, *pending[i])
-			if err == nil {
-				pending[i] = nil
-			}
-			return err
-		})
-		if ctx.Err() != nil {
-			return false
-		}
-		if h.problems.attempted("outbox", "publishing its sends", err); err == nil {
-			return true
-		}
-		pending = slices.DeleteFunc(pending, func(m *core.Message) bool { return m == nil })
-		ctxtime.Sleep(ctx, backoff.After(failures, pollInterval, 2*time.Second))
-	}
-}
-
 // isMalformed reports whether a stored message lacks a valid subject.
 func isMalformed(m *core.Message) bool {
 	return m == nil || !wire.ValidName(m.Queue) || !wire.ValidName(m.Op) || slices.ContainsFunc(m.Keys, func(token string) bool { return !isToken(token) })
@@ -141,28 +78,6 @@ func isMalformed(m *core.Message) bool {
 func isToken(s string) bool {
 	_, ok := wire.UnescapeKey(s)
 	return ok
-}
-
-// publish stores m as a trigger, or as a dead letter if it has failed or may not be sent.
-func (h *host) publish(ctx context.Context, m core.Message) error {
-	link, msg, began := h.bus.Account().Link(), h.natsMessage(m), time.Now()
-	reply, err := link.Requests.Request(ctx, msg)
-	if err == nil {
-		_, err = server.DecodeAck(reply)
-	}
-	switch {
-	case err == nil:
-		if m.Failure != nil {
-			h.log.Warn("dead-lettered", "subject", msg.Subject, "code", m.Failure.Code, "message", m.Failure.Message)
-		}
-		return nil
-	case m.Failure == nil && link.DeniedPublish(msg.Subject, began):
-		target := m.Queue + "." + m.Op
-		return h.publish(ctx, h.failedSend(m, wire.Errorf(wire.Unavailable, "the function's NATS user may not send to %s; grant that with --sends %[1]s", target)))
-	case m.Failure == nil && errors.Is(err, nats.ErrMaxPayload):
-		return h.publish(ctx, h.failedSend(m, store.TooLarge("the message", len(msg.Data), h.bus.MaxValue())))
-	}
-	return server.AsUnavailable("subject "+msg.Subject, err)
 }
 
 // natsMessage returns m as a CloudEvent.

@@ -19,6 +19,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"muster/internal/ctxtime"
+	"muster/internal/msgid"
 	"muster/runtime/backoff"
 )
 
@@ -202,6 +203,7 @@ func (r *Recorder) store(ctx context.Context, batch []pending) (err error) {
 // publish makes one attempt to store entries in order. If it finds a stream missing, it creates that
 // for the next attempt.
 func (r *Recorder) publish(ctx context.Context, batch []pending) error {
+	sent := time.Now()
 	acks := make([]jetstream.PubAckFuture, len(batch))
 	for i, p := range batch {
 		data, err := json.Marshal(p.Entry)
@@ -216,15 +218,25 @@ func (r *Recorder) publish(ctx context.Context, batch []pending) error {
 		select {
 		case <-ack.Ok():
 		case err := <-ack.Err():
+			err = msgid.Settle(ctx, batch[i].id, sent, err, func(id string) error { return r.republish(ctx, ack.Msg(), id) })
 			if errors.Is(err, jetstream.ErrNoStreamResponse) {
 				err = errors.Join(err, r.ensureStream(ctx, batch[i].Class))
 			}
-			return err
+			if err != nil {
+				return err
+			}
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 	return nil
+}
+
+func (r *Recorder) republish(ctx context.Context, entry *nats.Msg, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	_, err := r.js.Publish(ctx, entry.Subject, entry.Data, jetstream.WithMsgID(id), jetstream.WithRetryAttempts(0))
+	return err
 }
 
 // ensureStream creates the stream of a class if it is missing.
