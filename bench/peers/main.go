@@ -7,6 +7,9 @@
 // a change that is later missing from the record, the table marks that measurement as failed.
 //
 // The setup "counter" instead compares a JavaScript counter over HTTP with a Durable Object in workerd.
+//
+// The commands "backlog" and "chains" measure the queued work of a hosted function. Start reading at
+// runBacklog and runChains.
 package main
 
 import (
@@ -33,6 +36,16 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
+	if len(os.Args) > 1 {
+		switch os.Args[1] {
+		case "backlog":
+			exit(runBacklog(ctx, os.Args[2:], os.Stdout))
+		case "chains":
+			exit(runChains(ctx, os.Args[2:], os.Stdout))
+		}
+	}
+
 	// kindTunedEtcd is etcd with clients that cache revisions and back off. kindLoop is the
 	// read-modify-write loop on NATS KV.
 	b := bench{kinds: []kind{kindMuster, kindEtcd, kindTunedEtcd, kindLoop, kindWorkerd}, setups: availableSetups(), only: regexp.MustCompile(""), warmUp: 2 * time.Second, stderr: os.Stderr}
@@ -59,7 +72,7 @@ func main() {
 	})
 	flag.Parse()
 	if flag.NArg() > 0 || b.rounds < 1 || b.time <= 0 {
-		fmt.Fprintln(os.Stderr, "positional arguments are not accepted, and --rounds and --time must be greater than 0")
+		fmt.Fprintln(os.Stderr, "the only commands are backlog and chains, and --rounds and --time must be greater than 0")
 		os.Exit(2)
 	}
 	exit(b.run(ctx, os.Stdout))

@@ -24,7 +24,7 @@ func runMuster(ctx context.Context, program string, args ...string) (string, err
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("muster %s: %w: %s", args[0], err, &stderr)
+		return "", fmt.Errorf("muster %s: %w: %s%s", args[0], err, out, &stderr)
 	}
 	return strings.TrimSpace(string(out)), nil
 }

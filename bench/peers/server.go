@@ -26,7 +26,8 @@ const (
 // servers is a group of server processes that listen on loopback and share a temporary directory.
 type servers struct {
 	setup
-	stops     []func() // each kills one process and waits for it to exit
+	logDir    string
+	stops     []func() // each ends one process or connection, and waits for that
 	storePIDs []int    // the processes that store the data
 }
 
@@ -34,7 +35,17 @@ type servers struct {
 func newServers(s setup) (*servers, error) {
 	dir, err := os.MkdirTemp(s.dir, "muster-peers-")
 	s.dir = dir
-	return &servers{setup: s}, err
+	return &servers{setup: s, logDir: dir}, err
+}
+
+// keepLogsIn makes the servers log to a new directory below dir, which stop does not remove.
+func (s *servers) keepLogsIn(dir string) (err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+
+	s.logDir, err = os.MkdirTemp(dir, s.name+time.Now().Format("-150405-"))
+	return err
 }
 
 // stop kills the servers and removes their data.
@@ -55,7 +66,7 @@ type process struct {
 
 // start starts a server that returns 200 at healthURL once it is ready.
 func (s *servers) start(ctx context.Context, healthURL string, command ...string) (process, error) {
-	log, err := os.Create(filepath.Join(s.dir, "log"+strconv.Itoa(len(s.stops))))
+	log, err := os.Create(filepath.Join(s.logDir, "log"+strconv.Itoa(len(s.stops))))
 	if err != nil {
 		return process{}, err
 	}

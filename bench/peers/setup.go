@@ -21,13 +21,19 @@ type setup struct {
 	workloads  []workload
 }
 
+// diskDir returns a directory for temporary files that is unlikely to be in memory.
+func diskDir() string {
+	const dir = "/var/tmp"
+	if _, err := os.Stat(dir); err != nil {
+		return os.TempDir()
+	}
+	return dir
+}
+
 // availableSetups returns the setups that this machine can run. "memory" needs a tmpfs at /dev/shm,
 // and "slow" needs strace.
 func availableSetups() []setup {
-	disk := "/var/tmp"
-	if _, err := os.Stat(disk); err != nil {
-		disk = os.TempDir()
-	}
+	disk := diskDir()
 	all := []setup{{
 		name: "server", title: "three nodes with TLS", dir: disk, members: 3, synced: true, nodes: true, processes: []int{1},
 		workloads: []workload{ownRecords, conflicting, oneRecord, reads, oneCaller, fsyncs},
