@@ -1,11 +1,10 @@
 package registry
 
 import (
-	"strconv"
-	"strings"
 	"time"
 
 	"muster/internal/custom"
+	"muster/internal/repeat"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -73,10 +72,7 @@ func skipSeen(c custom.Cursor, events []wire.Revision, bucketCreated time.Time) 
 
 // sourceRevision returns the revision in the bucket that an event was copied from.
 func sourceRevision(m wire.Revision) uint64 {
-	_, rest, _ := strings.Cut(m.First(wire.HeaderStreamSource), " ")
-	text, _, _ := strings.Cut(rest, " ")
-	revision, _ := strconv.ParseUint(text, 10, 64)
-	return revision
+	return repeat.WriteOf(m.Header).Revision
 }
 
 func later(a, b time.Time) time.Time {

@@ -8,7 +8,9 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/internal/custom"
+	"muster/internal/repeat"
 	"muster/runtime"
+	"muster/runtime/server"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -42,6 +44,7 @@ func (r *registry) history(ctx context.Context, req *runtime.Request[wire.Functi
 		before = min(before, query.Before)
 	}
 	page, maxBytes := wire.FunctionHistory{Function: function}, r.bus.MaxValue()-changeOverhead
+	repeats := repeat.NewDetector(r.bus.Account().Link().NC, info)
 	for began, size := time.Now(), 0; ; {
 		m, err := store.LastBefore(ctx, events, token, before)
 		if err != nil {
@@ -49,7 +52,12 @@ func (r *registry) history(ctx context.Context, req *runtime.Request[wire.Functi
 		} else if m.Revision == 0 {
 			break
 		}
-		if r.deletesNothing(ctx, events.bucket, m) {
+
+		isRepeat, err := repeats.IsRepeat(ctx, repeat.Event{Subject: wire.EventSubject(function, m.Key), Sequence: m.Revision, Header: m.Header})
+		if err != nil {
+			return nil, server.AsUnavailable("stream "+info.Config.Name, err)
+		}
+		if isRepeat || r.deletesNothing(ctx, events.bucket, m) {
 			if before = m.Revision; time.Since(began) > historyTime {
 				page.Next = before
 				return page, nil

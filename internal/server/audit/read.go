@@ -13,6 +13,7 @@ import (
 
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
+	"muster/internal/repeat"
 	"muster/wire"
 )
 
@@ -110,14 +111,17 @@ func readStream(ctx context.Context, js jetstream.JetStream, q Query, isOwn bool
 		return p, nil
 	}
 	matches, began := q.matcher(), time.Now()
+	repeats := repeat.NewDetector(js.Conn(), stream.CachedInfo())
 	err = pull(ctx, consumer, func(m jetstream.Msg, meta *jetstream.MsgMetadata) (more bool, err error) {
 		var e Entry
+		var isRepeat bool
 		if isOwn {
 			err = json.Unmarshal(m.Data(), &e)
 		} else {
 			e = ofEvent(q.Source, m.Headers().Get, meta.Timestamp)
+			isRepeat, err = repeats.IsRepeat(ctx, repeat.Event{Subject: m.Subject(), Sequence: meta.Sequence.Stream, Header: m.Headers()})
 		}
-		if e.Action != "" && matches(e) {
+		if e.Action != "" && !isRepeat && matches(e) {
 			p.Entries = append(p.Entries, e)
 		}
 		// Restored entries are stored later than their times, so only events can end at Until.
