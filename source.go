@@ -20,8 +20,9 @@ import (
 //go:embed internal/fn/core/*[^t].go internal/fn/core/*[^s]t.go
 //go:embed internal/fn/fetch/*[^t].go
 //go:embed internal/fn/protocol/*[^t].go
-//go:embed internal/fn/host/*[^t].go internal/fn/host/*[^s]t.go internal/fn/host/host.go
+//go:embed internal/fn/host/*[^t].go internal/fn/host/*[^s]t.go internal/fn/host/host.go internal/fn/host/list.go
 //go:embed internal/fn/share/*[^t].go
+//go:embed internal/fn/keytree/*[^t].go
 //go:embed internal/fn/source/*[^t].go
 //go:embed internal/cron/*[^t].go
 //go:embed internal/ctxtime/*[^t].go

@@ -28,7 +28,7 @@ import (
 
 const defaultStore, megabyte = 10 << 30, 1e6
 
-// benchStore is an unsynced server with the default storage of muster server, and all built-in functions.
+// benchStore is an unsynced server or cluster with the default storage of muster server, and all built-in functions.
 type benchStore struct {
 	b   *testing.B
 	url string
@@ -36,10 +36,17 @@ type benchStore struct {
 	js  jetstream.JetStream
 }
 
-func newBenchStore(b *testing.B) benchStore {
-	url := natstest.StartOne(b, natstest.With(func(o *server.Options) { o.JetStreamMaxStore = defaultStore })).URL()
+func newBenchStore(b *testing.B, servers int) benchStore {
+	storage := natstest.With(func(o *server.Options) { o.JetStreamMaxStore = defaultStore })
+	var url string
+	if servers == 1 {
+		url = natstest.StartOne(b, storage).URL()
+	} else {
+		url = natstest.StartCluster(b, servers, storage).URL()
+	}
+
 	s, log := benchStore{b: b, url: url, nc: natstest.Connect(b, url)}, slog.New(slog.DiscardHandler)
-	bus, err := runtime.Connect(runtime.Options{Log: log, MaxFileStore: defaultStore, Dial: func(o ...nats.Option) (*nats.Conn, error) {
+	bus, err := runtime.Connect(runtime.Options{Log: log, Replicas: servers, MaxFileStore: defaultStore, Dial: func(o ...nats.Option) (*nats.Conn, error) {
 		return dial.Flags{NATS: url}.Dial(func(*nats.Options) string { return "" }, o...)
 	}})
 	s.must(err)
@@ -76,15 +83,21 @@ func (s benchStore) must(err error) {
 }
 
 // startCounter starts a replica, and waits until it is ready.
-func (s benchStore) startCounter(name string) {
+func (s benchStore) startCounter(name string) (stop func()) {
+	ctx, cancel := context.WithCancel(s.b.Context())
 	var out syncBuffer
 	var running sync.WaitGroup
 	running.Go(func() {
 		config := host.Config{Flags: dial.Flags{NATS: s.url}, HTTP: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler), Out: &out}
-		_ = host.Run(s.b.Context(), core.Of(newCounter(name, nil)), config) // it then does not become ready
+		_ = host.Run(ctx, core.Of(newCounter(name, nil)), config) // it then does not become ready
 	})
 	s.b.Cleanup(running.Wait)
 	natstest.Eventually(s.b, waitTimeout, name+" is ready", func() bool { return strings.Contains(out.String(), "ready") })
+
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 func (s benchStore) add(function, key string) error {
@@ -105,7 +118,7 @@ func BenchmarkBusyKeys(b *testing.B) {
 	const changes = 600_000
 	for _, keys := range []int{64, 2000, 20_000} {
 		b.Run(fmt.Sprint(keys), func(b *testing.B) {
-			s, bucket := newBenchStore(b), wire.BucketStream(custom.Bucket("count"))
+			s, bucket := newBenchStore(b, 1), wire.BucketStream(custom.Bucket("count"))
 			s.startCounter("count")
 			var peak uint64
 			for b.Loop() {
@@ -125,8 +138,8 @@ func BenchmarkBusyKeys(b *testing.B) {
 			b.ReportMetric(float64(state.Bytes)/megabyte, "MB")
 			b.ReportMetric(float64(s.info(bucket).Config.MaxBytes)/megabyte, "reserved-MB")
 			b.ReportMetric((time.Since(ended) - quiet).Seconds(), "s-to-trim")
-			if events := s.info(custom.EventStream("count")).State.LastSeq; keys > 64 && events != state.LastSeq {
-				b.Errorf("%d revisions have become %d events", state.LastSeq, events)
+			if events := s.info(custom.EventStream("count")).State.LastSeq; keys > 64 && events != uint64(b.N)*changes {
+				b.Errorf("%d changes have become %d events", b.N*changes, events)
 			}
 		})
 	}
@@ -135,7 +148,7 @@ func BenchmarkBusyKeys(b *testing.B) {
 // BenchmarkManyFunctions starts 200 functions in the default storage, and calls each. It reports how much
 // of the storage is reserved, and the smallest quota. Run it with -benchtime 1x.
 func BenchmarkManyFunctions(b *testing.B) {
-	s, smallest := newBenchStore(b), int64(defaultStore)
+	s, smallest := newBenchStore(b, 1), int64(defaultStore)
 	for started := 0; b.Loop(); {
 		for range 200 {
 			name := fmt.Sprint("f", started)

@@ -96,3 +96,50 @@ func TestABucketThatIsFullOfHistoryRecovers(t *testing.T) {
 		w.expect("{}", "notes.write.new", ofSize(100_000))
 	})
 }
+
+// Three times the quota passes through the bucket, behind a record that never changes.
+func TestTrimmingKeepsUpWithoutListing(t *testing.T) {
+	tier.Full(t)
+	for _, keys := range []int{64, 1800} {
+		t.Run(fmt.Sprint(keys), func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				start(w, newNotes("notes")).stop()
+				w.expect("bytes", "registry.quota.notes", ofSize(3<<20))
+				listings := start(w, newNotes("notes")).countSent(listingOfNotes)
+
+				w.expect("{}", "notes.write.cold", ofSize(1))
+				for range 18_000 / keys {
+					w.writeAll(0, keys, 200)
+				}
+				w.expect(`"count":1,`, "notes.view.cold", "")
+				w.expect(fmt.Sprintf(`"count":%d,`, 18_000/keys), "notes.view.k0", "")
+				if listings.Load() != 0 {
+					t.Errorf("JetStream has listed all keys %d times", listings.Load())
+				}
+			})
+		})
+	}
+}
+
+func TestTrimmingContinuesAfterARestart(t *testing.T) {
+	tier.Slow(t)
+	inWorld(t, func(t *testing.T, w *world) {
+		w.expect("{}", "registry.report.notes", reserveQuota)
+		must(t, storeRecords(t.Context(), w.js, "notes", 0, 1200, `{"text":"`+strings.Repeat("x", 1000)+`"}`))
+
+		var reads int64
+		for range 2 {
+			r := start(w, newNotes("notes"))
+			count := r.countSent(`"next_by_subj":"$KV.muster_fn_notes.*"`)
+			for range 5 {
+				w.expect("{}", "notes.write.k", ofSize(1))
+			}
+			w.eventually("the key is trimmed", func() bool { return w.revisions("k") == 2 })
+			r.stop()
+			reads = count.Load()
+		}
+		if reads == 0 || reads > 300 {
+			t.Errorf("the second replica has read %d revisions", reads)
+		}
+	})
+}

@@ -14,10 +14,10 @@ import (
 type Next func(ctx context.Context, after uint64) (wire.Revision, error)
 
 const (
-	segments     = 16 // concurrent requests
-	minSpan      = 8  // sequences in a segment
-	maxSpan      = 128
-	segmentBytes = 1 << 20
+	defaultSegments = 16 // concurrent requests
+	minSpan         = 8  // sequences in a segment
+	maxSpan         = 128
+	segmentBytes    = 1 << 20
 )
 
 // Read returns the first matching messages after a sequence, in order and without gaps. It returns
@@ -27,6 +27,11 @@ const (
 // message proves that no earlier one matches, but a reply without one proves nothing, so the result
 // ends there.
 func Read(ctx context.Context, next Next, after, last uint64) ([]wire.Revision, error) {
+	return ReadWith(ctx, next, after, last, defaultSegments)
+}
+
+// ReadWith is like [Read], with the given number of concurrent requests.
+func ReadWith(ctx context.Context, next Next, after, last, segments uint64) ([]wire.Revision, error) {
 	first, err := next(ctx, after)
 	if err != nil || first.Revision == 0 {
 		return nil, err

@@ -41,7 +41,7 @@ func TestReadSkipsNoMessage(t *testing.T) {
 			if err != nil && messages != nil || reads > 10*len(stored) {
 				t.Fatalf("seed %d: read %d returned %d messages and %v", seed, reads, len(messages), err)
 			}
-			if limit := segments*(segmentBytes+size) + size; len(messages)*size > limit {
+			if limit := defaultSegments*(segmentBytes+size) + size; len(messages)*size > limit {
 				t.Fatalf("seed %d: one read returned %d bytes", seed, len(messages)*size)
 			}
 			for _, m := range messages {

@@ -13,6 +13,8 @@
 //	_timer.<key>.<name>  a timer (timers.go)
 //	_source.<subject>    when a subscription's latest batch was first relayed (sources.go)
 //	_cursor.<kind>       how far a reaction has read its events (reactions.go)
+//	_keys.<id>           a node of the sorted index of the records' keys (key_index.go)
+//	_trim.cursor         how far old revisions have been removed (trim.go)
 //
 // The preferred writer does the background work. That is only an optimization: any number of
 // replicas can do it at once without applying anything twice.
@@ -61,12 +63,14 @@ type host struct {
 	space      *space
 	sources    *sources
 	meter      *share.Meter
+	index      *keyIndex
 }
 
 func newHost(def *core.Function, bus *runtime.Bus, log *slog.Logger) *host {
 	h := &host{def: def, bus: bus, log: log, outboxWake: make(chan struct{}, 1), problems: problems{log: log}}
 	h.bucket = bus.Bucket(spec.Custom(def.Name, custom.Grants{}).Buckets[0].Bucket)
-	h.records = runtime.Store(h.bucket, store.Codec[*core.Record]{
+	h.index = newKeyIndex(h)
+	h.records = store.New(h.index.own, store.Codec[*core.Record]{
 		New: func() *core.Record { return &core.Record{} },
 		Decode: func(value []byte) (*core.Record, error) {
 			r, err := def.Decode(value)
@@ -75,7 +79,7 @@ func newHost(def *core.Function, bus *runtime.Bus, log *slog.Logger) *host {
 		Encode:   func(r *core.Record) []byte { return def.Encode(*r) },
 		Clone:    func(r *core.Record) *core.Record { return new(*r) },
 		Isolated: true, NoteOnly: true,
-	})
+	}, store.Config{EventType: custom.EventType(def.Name)})
 	h.timers, h.space, h.sources = newTimers(h), newSpace(h), newSources(h)
 	h.meter = newMeter(h)
 	for _, kind := range slices.Sorted(maps.Keys(def.Reactions)) {
@@ -92,6 +96,7 @@ func (h *host) function(version string) spec.Function {
 	f.Jobs, f.Preferred, f.Postponed = h.jobs(), h.preferred.Store, h.postponed
 	f.Tasks = []func(context.Context){
 		h.relay, h.timers.follow, h.timers.run, h.runSchedules, h.expire, h.checkRecords, h.awaitSeed, h.space.run, h.sources.run,
+		h.index.maintain,
 		func(ctx context.Context) { h.publishDefinition(ctx, f) },
 	}
 	for _, r := range h.reactions {

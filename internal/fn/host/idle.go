@@ -26,7 +26,7 @@ const (
 func (r *Replica) IdleFor(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	if report := r.latest.Load(); report == nil || len(report.Problems) > 0 || r.problems.isBusy() {
+	if report := r.latest.Load(); report == nil || len(report.Problems) > 0 || r.problems.isBusy() || r.index.isUpdating.Load() {
 		return 0
 	}
 	if entry, err := r.bucket.After(ctx, outboxPrefix+"*", 0); err != nil || entry.Revision != 0 {
@@ -80,7 +80,11 @@ func (r *Replica) nextExpiry(ctx context.Context, now time.Time) time.Time {
 	if r.def.Expiry == 0 {
 		return now.Add(maxIdle)
 	}
-	oldest, err := r.bucket.After(ctx, "*", 0)
+	bucket, err := r.extent(ctx)
+	if err != nil {
+		return time.Time{}
+	}
+	oldest, err := r.recordAfter(ctx, bucket, 0)
 	switch expires := oldest.Time.Add(r.def.Expiry); {
 	case err != nil:
 		return time.Time{}

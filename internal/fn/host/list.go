@@ -23,7 +23,7 @@ type listLine struct {
 	Updated  time.Time `json:"updated"`
 }
 
-// list returns a page of keys. Deleted keys count towards the limit, so a page may be short.
+// list returns a page of keys. Deleted keys may count towards the limit, so a page may be short.
 func (h *host) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error) {
 	limit, err := spec.CheckPage(wire.Page{Limit: r.Body.Limit}, 1)
 	if err == nil && r.Body.After != "" {
@@ -32,12 +32,15 @@ func (h *host) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error
 	if err != nil {
 		return nil, err
 	}
-	keys, err := h.records.Keys(ctx)
+
+	after := wire.EscapeKey(r.Body.After)
+	keys, err := h.index.keysFrom(ctx, after, limit+1)
 	if err != nil {
 		return nil, err
 	}
+
 	var page listReply
-	keys, page.Next = spec.CutPage(keys, wire.EscapeKey(r.Body.After), limit)
+	keys, page.Next = spec.CutPage(keys, after, limit)
 	page.Next = core.KeyOf(page.Next)
 	page.Records, err = parallel.Map(ctx, keys, func(ctx context.Context, key string) (listLine, error) {
 		rev, err := store.Read(ctx, h.bucket, key)

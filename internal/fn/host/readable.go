@@ -24,6 +24,8 @@ import (
 
 const (
 	sampleSize = 256 // keys, spread evenly over all
+	// samplePlaces is at how many places a large bucket is sampled. JetStream loads megabytes for each.
+	samplePlaces = 16
 	// minUnreadable records must fail in the same way, because a single one is more likely corrupt.
 	minUnreadable = 2
 	sampleAgain   = 10 * time.Second
@@ -76,15 +78,48 @@ func (h *host) checkOnce(ctx context.Context, limit time.Duration) bool {
 
 // sample returns the last revisions of some keys, sorted by key.
 func (h *host) sample(ctx context.Context) ([]wire.Revision, error) {
-	all, err := h.bucket.Keys(ctx)
+	all, err := h.sampleFrame(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var keys []string
-	for i := 0; i < len(all); i += len(all)/sampleSize + 1 {
+	for i := 0; i < len(all); i += (len(all)-1)/sampleSize + 1 {
 		keys = append(keys, all[i])
 	}
 	return parallel.Map(ctx, keys, func(ctx context.Context, key string) (wire.Revision, error) { return store.Read(ctx, h.bucket, key) })
+}
+
+// sampleFrame returns the sorted keys from which the sample is drawn: all, unless they are too many to list.
+// It then takes some of every age, beginning with the oldest, and so does not wait for the key index.
+func (h *host) sampleFrame(ctx context.Context) ([]string, error) {
+	root, err := h.index.readRoot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	bucket, err := h.extent(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if root.maxKeys(bucket) <= maxListed {
+		return h.bucket.Keys(ctx)
+	}
+
+	keys := map[string]bool{}
+	var after uint64
+	for i := range uint64(sampleSize) {
+		place := i * samplePlaces / sampleSize
+		after = max(after, bucket.first-1+(bucket.last-bucket.first)/samplePlaces*place)
+		r, err := h.recordAfter(ctx, bucket, after)
+		if err != nil {
+			return nil, err
+		}
+		if r.Revision == 0 {
+			break
+		}
+		keys[r.Key] = true
+		after = r.Revision
+	}
+	return slices.Sorted(maps.Keys(keys)), nil
 }
 
 // commonProblem describes why several of the records cannot be decoded, or returns the zero value.
