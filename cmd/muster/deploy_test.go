@@ -122,6 +122,9 @@ func TestDeploy_Units(t *testing.T) {
 			t.Errorf("%s: systemctl must wait for a replica's readiness, for a limited time and without killing it", file)
 		}
 		runs := slices.Contains(start, "--run")
+		if start[1] == "server" && !slices.Equal(unit["OOMPolicy"], []string{"continue"}) {
+			t.Error("systemd would restart the node when the kernel kills a function's process")
+		}
 		if start[1] == "hive" && !slices.Equal(slices.Concat(unit["OOMPolicy"], unit["TasksMax"]), []string{"continue", "infinity"}) {
 			t.Errorf("%s: an agent's OOM kill or threads would take the hive down", file)
 		}
