@@ -10,6 +10,7 @@ import (
 	"net/mail"
 	"net/netip"
 	"net/url"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -33,7 +34,7 @@ var (
 )
 
 func rule(holds func(value any) bool, format string, args ...any) check {
-	return func(value any) *Violation {
+	return func(_ *pass, value any) *Violation {
 		if holds(value) {
 			return nil
 		}
@@ -52,7 +53,7 @@ func ruleFor[T any](holds func(T) bool, format string, args ...any) check {
 func (c *compiler) keywords(s *jsonschema.Schema) (checks []check) {
 	encoded := c.tree(s)
 	if encoded == false {
-		return []check{func(any) *Violation { return violation("is not allowed") }}
+		return []check{func(*pass, any) *Violation { return violation("is not allowed") }}
 	}
 	published, _ := encoded.(map[string]any)
 	for _, name := range slices.Sorted(maps.Keys(published)) {
@@ -71,8 +72,10 @@ func (c *compiler) keywords(s *jsonschema.Schema) (checks []check) {
 	if len(s.Enum) > 0 {
 		checks = append(checks, c.enum(s.Enum))
 	}
+	// The upper bounds come before the keywords whose cost they limit.
+	checks = slices.Concat(checks, size(nil, s.MaxLength, "character", utf8.RuneCountInString), size(nil, s.MaxItems, "item", countItems))
 	if s.Pattern != "" {
-		checks = append(checks, ruleFor(c.regexp(s.Pattern).MatchString, "must match %s", s.Pattern))
+		checks = append(checks, c.pattern(s.Pattern))
 	}
 	if isValid := formats[s.Format]; isValid != nil {
 		checks = append(checks, ruleFor(isValid, "must have the format %s", s.Format))
@@ -81,7 +84,7 @@ func (c *compiler) keywords(s *jsonschema.Schema) (checks []check) {
 		checks = append(checks, ruleFor(isUnique, "must not have the same item twice"))
 	}
 	for _, name := range s.Required {
-		checks = append(checks, func(value any) *Violation {
+		checks = append(checks, func(_ *pass, value any) *Violation {
 			object, isObject := value.(map[string]any)
 			if member, isPresent := object[name]; isObject && (!isPresent || member == nil && !c.isPublished) {
 				return violation("is required").within("." + name)
@@ -90,9 +93,39 @@ func (c *compiler) keywords(s *jsonschema.Schema) (checks []check) {
 		})
 	}
 	return slices.Concat(checks, c.bounds(s), c.combinations(s),
-		size(s.MinLength, s.MaxLength, "character", utf8.RuneCountInString),
-		size(s.MinItems, s.MaxItems, "item", func(list []any) int { return len(list) }),
+		size(s.MinLength, nil, "character", utf8.RuneCountInString),
+		size(s.MinItems, nil, "item", countItems),
 		size(s.MinProperties, s.MaxProperties, "field", func(object map[string]any) int { return len(object) }))
+}
+
+func countItems(list []any) int { return len(list) }
+
+func (c *compiler) pattern(source string) check {
+	pattern := c.regexp(source)
+
+	return func(p *pass, value any) *Violation {
+		if text, isText := value.(string); isText && !p.matches(pattern, text) {
+			return violation("must match %s", source)
+		}
+		return nil
+	}
+}
+
+// constants returns the values of alternatives that each allow only one, and otherwise nil.
+func (c *compiler) constants(alternatives []*jsonschema.Schema) (values []any) {
+	for _, s := range alternatives {
+		if s == nil || s.Const == nil {
+			return nil
+		}
+
+		plain := &jsonschema.Schema{Const: s.Const, Title: s.Title, Description: s.Description}
+		if !reflect.DeepEqual(c.tree(s), c.tree(plain)) {
+			return nil
+		}
+		values = append(values, s.Const)
+	}
+
+	return values
 }
 
 // tree returns a part of a schema as [exact.Tree] would decode it.
@@ -210,7 +243,7 @@ func (c *compiler) bounds(s *jsonschema.Schema) (checks []check) {
 			c.errs = append(c.errs, fmt.Errorf("the schema is invalid: no number can be %s %s", relation, text))
 			return
 		}
-		checks = append(checks, func(value any) *Violation {
+		checks = append(checks, func(_ *pass, value any) *Violation {
 			number, isNumber := value.(exact.Number)
 			if !isNumber {
 				return nil
@@ -245,17 +278,25 @@ func (c *compiler) combinations(s *jsonschema.Schema) (checks []check) {
 			alternatives = append(alternatives, c.compile(part))
 			names = append(names, cmp.Or(strings.Join(part.Required, " with "), part.Title, part.Type, "a form in the schema"))
 		}
-		checks = append(checks, rule(func(value any) bool {
+		forms := strings.Join(slices.Compact(names), ", ")
+		checks = append(checks, func(p *pass, value any) *Violation {
 			matches := 0
 			for _, alternative := range alternatives {
-				if alternative(value) == nil {
+				if alternative(p, value) == nil {
 					matches++
 				}
 			}
-			return holds(matches)
-		}, "must match %s of: %s", quantity, strings.Join(slices.Compact(names), ", ")))
+			if holds(matches) {
+				return nil
+			}
+			return violation("must match %s of: %s", quantity, forms)
+		})
 	}
-	add(s.AnyOf, func(matches int) bool { return matches > 0 }, "at least one")
+	if values := c.constants(s.AnyOf); values != nil { // one lookup, instead of a comparison with each
+		checks = append(checks, c.enum(values))
+	} else {
+		add(s.AnyOf, func(matches int) bool { return matches > 0 }, "at least one")
+	}
 	add(s.OneOf, func(matches int) bool { return matches == 1 }, "exactly one")
 	if s.Not != nil {
 		add([]*jsonschema.Schema{s.Not}, func(matches int) bool { return matches == 0 }, "none")

@@ -23,6 +23,7 @@ import (
 // Nil Rules accept everything.
 type Rules struct {
 	root        check
+	meter       Meter // may be nil
 	hasKeywords bool
 	floatBits   int // of the type's smallest float; 0 if it has none
 }
@@ -31,10 +32,12 @@ type Rules struct {
 type Violation struct {
 	Field   string // a path such as lines[0].price; "" for the whole value
 	Problem string // such as "must be at most 10"
+	// IsPostponed means that a [Meter] had no time for the check, so the value may be valid.
+	IsPostponed bool
 }
 
 // check returns the first violation in a value from [exact.Tree], or nil.
-type check func(value any) *Violation
+type check func(p *pass, value any) *Violation
 
 func violation(format string, args ...any) *Violation {
 	return &Violation{Problem: fmt.Sprintf(format, args...)}
@@ -59,11 +62,25 @@ func (r *Rules) Check(text []byte) *Violation {
 	if len(bytes.TrimSpace(text)) == 0 {
 		text = []byte("{}")
 	}
+
+	var p pass
+	if r.meter != nil {
+		poll, end := r.meter(len(text))
+		defer end()
+		p.poll = poll
+	}
+	if p.isStopped() {
+		return p.stopped
+	}
+
 	tree, err := exact.Tree(text)
 	if err != nil {
 		return nil // the decoder explains that better
 	}
-	v := r.root(tree)
+	v := r.root(&p, tree)
+	if p.stopped != nil {
+		return p.stopped
+	}
 	if v != nil {
 		if v.Field = strings.TrimPrefix(v.Field, "."); len(v.Field) > maxField {
 			v.Field = strings.ToValidUTF8(v.Field[:maxField], "") + "…"
@@ -124,7 +141,7 @@ func (c *compiler) compileType(t reflect.Type) check {
 		})
 		*root = c.compile(s)
 	}
-	return func(value any) *Violation { return (*root)(value) }
+	return func(p *pass, value any) *Violation { return (*root)(p, value) }
 }
 
 // omitDecoded removes the keywords that decoding into t enforces.
@@ -146,7 +163,7 @@ func omitDecoded(s *jsonschema.Schema, t reflect.Type) {
 
 func (c *compiler) compile(s *jsonschema.Schema) check {
 	if s == nil {
-		return func(any) *Violation { return nil }
+		return func(*pass, any) *Violation { return nil }
 	}
 	inner := withoutNull(s)
 	isNullable, s := inner != s, inner
@@ -156,12 +173,15 @@ func (c *compiler) compile(s *jsonschema.Schema) check {
 		checks = append(c.goType(s, t), checks...)
 	}
 	checks = append(checks, c.items(s), c.members(s))
-	return func(value any) *Violation {
+	return func(p *pass, value any) *Violation {
+		if p.isStopped() {
+			return &Violation{} // it only ends the callers' loops
+		}
 		if value == nil && (isNullable || c.isPublished) {
 			return nil
 		}
 		for _, check := range checks {
-			if v := check(value); v != nil {
+			if v := check(p, value); v != nil {
 				return v
 			}
 		}
@@ -191,10 +211,10 @@ func (c *compiler) goType(s *jsonschema.Schema, t reflect.Type) (checks []check)
 
 func (c *compiler) items(s *jsonschema.Schema) check {
 	element := c.compile(s.Items)
-	return func(value any) *Violation {
+	return func(p *pass, value any) *Violation {
 		list, _ := value.([]any)
 		for i, item := range list {
-			if v := element(item); v != nil {
+			if v := element(p, item); v != nil {
 				return v.within("[" + strconv.Itoa(i) + "]")
 			}
 		}
@@ -218,22 +238,25 @@ func (c *compiler) members(s *jsonschema.Schema) check {
 	if s.AdditionalProperties != jsonschema.FalseSchema || c.types[s] == nil { // else the decoder decides
 		others = c.compile(s.AdditionalProperties)
 	}
-	return func(value any) *Violation {
+	return func(p *pass, value any) *Violation {
 		object, _ := value.(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(object)) {
+			if p.isStopped() {
+				break
+			}
 			member, isField := properties[name]
 			if isField && (object[name] == nil || c.allowsZero && isZero(object[name])) {
 				continue
 			}
 			for pattern, element := range patterns {
-				if member == nil && pattern.MatchString(name) {
+				if member == nil && p.matches(pattern, name) {
 					member = element
 				}
 			}
 			if member == nil {
 				member = others
 			}
-			if v := member(object[name]); v != nil {
+			if v := member(p, object[name]); v != nil {
 				return v.within("." + name)
 			}
 		}

@@ -255,7 +255,9 @@ func (c *Call) encode(what string, body any, check func([]byte) error) jsontext.
 	case custom.DeeperThan(data, custom.MaxDepth):
 		c.fail(tooDeep("the body of the " + what))
 	case check != nil:
-		if err := check(data); err != nil {
+		if err := check(data); isPostponed(err) {
+			c.fail(wire.AsError(err))
+		} else if err != nil {
 			c.mistake("the body of the %s is invalid: %s", what, wire.AsError(err).Message)
 		}
 	}

@@ -36,14 +36,19 @@ const (
 // guest holds what only the definition of a guest has.
 type guest struct {
 	ask         protocol.Guest
+	meter       schema.Meter // may be nil
 	description protocol.Description
 	recordTypes *schema.Rules // nil if the record has no schema
 	patterns    int           // their size so far
 }
 
 // FromGuest asks a guest for its description, and returns its definition or the mistakes in it.
-func FromGuest(ask protocol.Guest) (*Function, error) {
-	g := &guest{ask: ask}
+func FromGuest(ask protocol.Guest) (*Function, error) { return FromMeteredGuest(ask, nil) }
+
+// FromMeteredGuest is like [FromGuest], and charges meter for the checks against the guest's schemas. Such a
+// check may then fail with a retryable error.
+func FromMeteredGuest(ask protocol.Guest, meter schema.Meter) (*Function, error) {
+	g := &guest{ask: ask, meter: meter}
 	reply, err := ask(protocol.Request{Type: protocol.TypeDescribe})
 	switch d := reply.Function; {
 	case err != nil:
@@ -136,7 +141,7 @@ func (g *guest) compile(f *Function, what string, text jsontext.Value, isOpen bo
 	if !isOpen {
 		f.check(what, err)
 	}
-	return s, rules
+	return s, rules.Metered(g.meter)
 }
 
 // output returns the schema to publish for a record or a reply, and the rules to enforce.

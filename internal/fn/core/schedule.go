@@ -27,8 +27,10 @@ func (f *Function) AddSchedule(when, name, key string) {
 	what := "schedule of " + name
 	times, err := cron.Parse(when)
 	f.check(what, errors.Join(err, wire.CheckKey(f.Key, key)))
-	if op := f.changeOp(what, name); op != nil && op.Check([]byte(TickBody)) != nil {
-		f.check(what, errors.New("a tick has an empty request, so the op may have no required field"))
+	if op := f.changeOp(what, name); op != nil {
+		if err := op.Check([]byte(TickBody)); err != nil && !isPostponed(err) {
+			f.check(what, errors.New("a tick has an empty request, so the op may have no required field"))
+		}
 	}
 	s := Schedule{when, name, key, times}
 	if slices.ContainsFunc(f.Schedules, func(other Schedule) bool { return other.ID() == s.ID() }) {

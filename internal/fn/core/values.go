@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"errors"
 	"reflect"
 
@@ -21,12 +22,21 @@ func bodyCheck(rules *schema.Rules) func(body []byte) error {
 	return func(body []byte) error {
 		if err := checkDepth(body); err != nil {
 			return err
-		} else if v := rules.Check(body); v != nil {
-			return wire.Invalid(v.Field, "%s", describeViolation(v))
 		}
-		return nil
+
+		v := rules.Check(body)
+		if v == nil {
+			return nil
+		}
+		if v.IsPostponed {
+			return schema.Postponed()
+		}
+		return wire.Invalid(v.Field, "%s", describeViolation(v))
 	}
 }
+
+// isPostponed reports whether the error of a check says nothing about the body.
+func isPostponed(err error) bool { return err != nil && wire.AsError(err).Code == wire.Busy }
 
 // compileRules records a mistake unless T and its schema are usable. The rules are then nil.
 func compileRules[T any](f *Function, what string, compile func(reflect.Type) (*schema.Rules, error)) (rules *schema.Rules) {
@@ -47,9 +57,21 @@ func (o *Op) checkOutcome(f *Function, stored Record, out Outcome) error {
 			what, v = "the record after", inRecord
 		}
 	}
-	if v == nil || stored.Value != nil && f.recordRules.Check(stored.known) != nil {
+	if v == nil {
 		return nil
 	}
+
+	var before *schema.Violation
+	if stored.Value != nil && !v.IsPostponed {
+		before = f.recordRules.Check(stored.known)
+	}
+	if cmp.Or(before, v).IsPostponed {
+		return schema.Postponed()
+	}
+	if before != nil {
+		return nil
+	}
+
 	e := wire.Errorf(wire.Internal, "%s %s would break its schema, and nothing was stored: %s", what, o.Name, describeViolation(v))
 	return e.Because(errors.New(e.Message))
 }
