@@ -29,7 +29,7 @@ const (
 	base       = "wire internal/... runtime/... "
 	natsClient = "github.com/nats-io/nats*/... "
 	pure       = `functions/*/machine functions/app/internal/machine functions/*/record.go functions/*/quorum
-		functions/join/rackconfig functions/declare/change.go functions/declare/undo_plan.go internal/fleet/... internal/deployment
+		functions/join/rackconfig functions/declare/change.go functions/declare/undo_plan.go internal/fleet/... internal/deployment internal/fn/budget/fair
 		internal/server/users/directory.go internal/server/users/rules.go edge/hive/internal/plan
 		edge/sled/state.go edge/sled/validate.go edge/sled/epochs.go edge/sled/lifecycle.go
 		edge/sled/distribution.go edge/sled/trial.go`

@@ -68,6 +68,8 @@ type FunctionNode struct {
 	Step     string    `json:"step,omitzero"`
 	Problems []string  `json:"problems,omitempty"`
 	Since    time.Time `json:"since,omitzero"` // when an unreachable node last answered, if it ever has
+	// Unconfined names the kernel's protections that the function's processes lack on this node. It is no fault.
+	Unconfined string `json:"unconfined,omitzero"`
 }
 
 // States of a hosted function on a node.

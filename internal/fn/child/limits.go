@@ -1,18 +1,16 @@
 package child
 
 import (
-	"bytes"
 	"fmt"
-	"os"
-	"strconv"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"muster/internal/fn/budget"
 	"muster/wire"
 )
 
-// This file watches what a process uses. It counts CPU time, because a limit on the time that passes would
+// This file limits what a process uses. It counts CPU time, because a limit on the time that passes would
 // kill innocent handlers on a busy node.
 
 // limits apply to one phase of a process. A zero field is no limit.
@@ -30,19 +28,25 @@ const maxLogged = 1 << 20 // bytes of standard error for each request
 var (
 	compiling = limits{cpu: 2 * time.Minute, memory: 3 << 30, stall: 30 * time.Second}
 	starting  = limits{cpu: 5 * time.Second, memory: MaxMemory * 3 / 2, stall: 10 * time.Second}
-	handling  = limits{cpu: time.Second, memory: MaxMemory * 3 / 2, stall: 3 * time.Second}
+	handling  = limits{cpu: budget.RequestCPU, memory: MaxMemory * 3 / 2, stall: 3 * time.Second}
 	unlimited = limits{stall: 30 * time.Second}
 )
 
 // phase lasts from one request to the next, so that a guest cannot work between them either.
 type phase struct {
 	limits
+	seq    uint64      // of the request
 	isOver atomic.Bool // the guest has replied
 }
 
 func (p *process) begin(l limits) {
 	p.logged.Store(0)
-	p.phase.Store(&phase{limits: l})
+	p.phase.Store(&phase{limits: l, seq: p.seq})
+
+	select {
+	case p.begun <- struct{}{}:
+	default:
+	}
 }
 
 // violation is the reason why a process is unusable. Its text continues a sentence about the guest.
@@ -54,8 +58,9 @@ type violation struct {
 
 // usage is one sample of a process.
 type usage struct {
-	cpu      time.Duration
-	resident int64
+	cpu       time.Duration
+	resident  int64
+	isStarved bool // it waits for a core, which is no stall
 }
 
 const sampleEvery = 50 * time.Millisecond
@@ -72,7 +77,10 @@ func (m *meter) check(current *phase, u usage) *violation {
 	if current != m.phase {
 		m.phase, m.cpuFrom, m.stalled = current, u.cpu, 0
 	}
-	if m.stalled += sampleEvery; u.cpu != m.last.cpu || current.isOver.Load() {
+	if !u.isStarved {
+		m.stalled += sampleEvery
+	}
+	if u.cpu != m.last.cpu || current.isOver.Load() {
 		m.stalled = 0
 	}
 	switch m.last = u; {
@@ -86,69 +94,53 @@ func (m *meter) check(current *phase, u usage) *violation {
 	return nil
 }
 
-// watch samples the process until it ends.
-func (p *process) watch() {
-	tick := time.NewTicker(sampleEvery)
-	defer tick.Stop()
-	for m := (meter{}); ; {
-		select {
-		case <-p.ended:
-			return
-		case <-tick.C:
-		}
-		current, u := p.phase.Load(), usageOf(p.cmd.Process.Pid)
-		u.resident -= p.baseline.Load()
-		if v := m.check(current, u); v != nil {
-			p.stop(v)
-		} else if current.limits == handling && u.cpu-m.cpuFrom > slowAfter {
-			lowerPriority(p.cmd.Process.Pid)
-		}
-	}
+// A process is heavy once it has used heavyAfter of CPU time for fewer than lightAfter requests, or
+// heavyStart for its start. It is light again after that many requests within less.
+const (
+	heavyAfter = 100 * time.Millisecond
+	heavyStart = time.Second
+	lightAfter = 20
+)
+
+// weigher tells from the samples of one process whether it is heavy.
+type weigher struct {
+	isHeavy bool
+	seq     uint64 // and cpu, at the start of the current measurement; 0 before the first
+	cpu     time.Duration
 }
 
-// Interrupt asks a sandbox to say where its guest is. The kill follows after interruptGrace.
+func (w *weigher) weigh(current *phase, cpu time.Duration) (isHeavy bool) {
+	switch {
+	case current.limits != handling:
+		return cpu > heavyStart
+	case w.seq == 0, current.seq-w.seq >= lightAfter:
+		*w = weigher{false, current.seq, cpu}
+	case cpu-w.cpu >= heavyAfter:
+		*w = weigher{true, current.seq, cpu}
+	}
+
+	return w.isHeavy
+}
+
+// Interrupt asks a sandbox to say where its guest is. The kill follows after interruptGrace. A loop has a
+// low priority, so its grace is CPU time, and it has loopGrace to use that.
 const (
 	Interrupt      = syscall.SIGUSR1
 	interruptGrace = 100 * time.Millisecond
+	loopGrace      = 3 * time.Second
 )
 
 func (p *process) stop(v *violation) {
-	if p.violated.CompareAndSwap(nil, v) {
-		if p.isSandboxed {
-			p.signalGroup(Interrupt)
-		}
-		time.AfterFunc(interruptGrace, func() { p.signalGroup(syscall.SIGKILL) })
+	if !p.violated.CompareAndSwap(nil, v) {
+		return
 	}
-}
-
-// usageOf returns the zero value if the system has no /proc, which leaves only the limit on stalls.
-func usageOf(pid int) usage {
-	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:]) // those after the command's name
-	if len(fields) < 22 {
-		return usage{}
+	if p.isSandboxed {
+		p.signalGroup(Interrupt)
 	}
-	number := func(i int) int64 {
-		n, _ := strconv.ParseInt(string(fields[i]), 10, 64) // the kernel writes numbers there
-		return n
+
+	grace := interruptGrace
+	if v.isLoop {
+		grace = loopGrace
 	}
-	const clockTick = 10 * time.Millisecond // USER_HZ is 100 on all of Go's architectures
-	return usage{time.Duration(number(11)+number(12)) * clockTick, number(21) * int64(os.Getpagesize())}
-}
-
-// slowAfter is the CPU time of one request from which a process gives way to the node. With a low priority
-// from the start, ordinary handlers would be slow whenever the node is busy.
-const slowAfter = 100 * time.Millisecond
-
-// lowerPriority needs no privilege, and the limits hold without it.
-func lowerPriority(group int) {
-	const niceness = 5
-	if own, err := syscall.Getpriority(syscall.PRIO_PROCESS, 0); err == nil { // Linux returns 20 minus the niceness
-		_ = syscall.Setpriority(syscall.PRIO_PGRP, group, 20-own+niceness)
-	}
-}
-
-// offerToOOMKiller makes the kernel kill a process before the node, if memory runs out.
-func offerToOOMKiller(pid int) {
-	_ = os.WriteFile("/proc/"+strconv.Itoa(pid)+"/oom_score_adj", []byte("1000"), 0) // only Linux has it
+	time.AfterFunc(grace, func() { p.signalGroup(syscall.SIGKILL) })
 }

@@ -9,9 +9,12 @@ import (
 	"io"
 	"os/exec"
 	"reflect"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	"muster/internal/fn/budget"
+	"muster/internal/fn/budget/fair"
 	"muster/internal/fn/protocol"
 	"muster/wire"
 )
@@ -20,7 +23,11 @@ import (
 type Config struct {
 	// Command returns the command for a new process. The pool connects its standard streams.
 	Command func() (*exec.Cmd, error)
-	// Sandboxed means that the command is from package sandbox. It then prints an empty line once it has
+	// Compiles reports whether a command begins with a long compilation. It may be nil.
+	Compiles func(*exec.Cmd) bool
+	// Budget is shared with other pools. If it is nil, the pool has the machine to itself.
+	Budget *Budget
+	// Sandboxed means that the command is from package sandbox. It then prints [Ready] once it has
 	// compiled its module, and the limits on CPU time, memory and output apply.
 	Sandboxed bool
 	Log       func() io.Writer  // returns the destination of one process's standard error
@@ -34,60 +41,96 @@ const (
 	growAfter   = 50 * time.Millisecond
 	shrinkAfter = 10 * time.Second // without such a wait
 	maxWait     = 2 * time.Second
+	// A process that has lost much priority is replaced once it has been light for renewAfter, because
+	// only a privileged user can give priority back.
+	renewAfter = 10 * time.Second
 )
 
 // Pool starts a guest's processes on demand. Each handles one request at a time.
 type Pool struct {
 	config   Config
-	warm     chan *process // the idle process that is used first, so that it stays in the CPU's caches
-	idle     chan *process
-	starting chan struct{} // has an element while a process starts
-	slots    chan struct{} // has an element for each process
-	waitedAt atomic.Int64  // when a request last waited for growAfter, in Unix nanoseconds
+	budget   *Budget
+	owner    fair.Owner
 	lastLoop atomic.Pointer[loop]
 	open     context.Context //nolint:containedctx // its end kills the processes
 	close    context.CancelFunc
+
+	// The budget's mutex guards these fields.
+	slots      []*slot
+	queue      fair.Queue[*waiter]
+	next       *launch
+	isGrowing  bool      // a command is being prepared, or a process is starting
+	notBefore  time.Time // of the next start
+	waitedAt   time.Time // when a request last needed another process
+	unconfined string
+}
+
+// waiter is a request that waits for a process. It has a slot or a failure once done is closed.
+type waiter struct {
+	since   time.Time
+	done    chan struct{}
+	slot    *slot
+	failure *wire.Error
+}
+
+func (w *waiter) refuse(failure *wire.Error) {
+	w.failure = failure
+	close(w.done)
 }
 
 // New returns a pool without processes.
 func New(c Config) *Pool {
-	p := &Pool{
-		config: c, warm: make(chan *process, 1), starting: make(chan struct{}, 1),
-		idle: make(chan *process, maxProcesses), slots: make(chan struct{}, maxProcesses),
+	b := c.Budget
+	if b == nil {
+		b = NewBudget(budget.Limits())
 	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.owners++
+	p := &Pool{config: c, budget: b, owner: b.owners}
 	p.open, p.close = context.WithCancel(context.Background())
+
 	return p
 }
 
-// Ask implements [protocol.Guest].
+// Ask implements [protocol.Guest]. The error Busy means that the handler has not run.
 func (p *Pool) Ask(request protocol.Request) (protocol.Reply, error) {
 	if failure := p.recall(request); failure != nil {
 		return protocol.Reply{}, failure
 	}
-	proc, err := p.acquire()
-	if err != nil {
-		return protocol.Reply{}, err
+
+	s, failure := p.acquire(request.Key)
+	if failure != nil {
+		return protocol.Reply{}, failure
 	}
-	reply, failure := proc.description, (*wire.Error)(nil)
-	if request.Type != protocol.TypeDescribe {
-		reply, failure = proc.ask(request)
+	defer p.release(s, request.Key)
+
+	if request.Type == protocol.TypeDescribe {
+		return s.process.description, nil
 	}
-	switch {
-	case failure != nil:
-		if v := proc.violation(); v != nil && v.isLoop {
-			p.lastLoop.Store(&loop{request, failure, time.Now()})
-		}
-		return reply, p.fail(proc, failure)
-	case len(p.slots) > 1 && time.Since(time.Unix(0, p.waitedAt.Load())) > shrinkAfter:
-		p.discard(proc)
-	default:
-		select {
-		case p.warm <- proc:
-		default:
-			p.idle <- proc
-		}
+
+	reply, failure := s.process.ask(request)
+	if failure == nil {
+		return reply, nil
 	}
-	return reply, nil
+
+	if v := s.process.violation(); v != nil && v.isLoop {
+		p.lastLoop.Store(&loop{request, failure, time.Now()})
+	}
+	p.discard(s)
+	p.fault(failure.Message)
+
+	return reply, failure
+}
+
+// Unconfined names the kernel's protections that the latest sandbox has had to do without, or is "".
+func (p *Pool) Unconfined() string {
+	p.budget.mu.Lock()
+	defer p.budget.mu.Unlock()
+
+	return p.unconfined
 }
 
 // loop is a request that has used up its CPU time. A caller that gets no reply for that long sends copies.
@@ -109,74 +152,117 @@ func (p *Pool) recall(r protocol.Request) *wire.Error {
 	return nil
 }
 
-// acquire returns an idle process, or a new one.
-func (p *Pool) acquire() (*process, error) {
-	select {
-	case proc := <-p.warm:
-		if p.isUsable(proc) {
-			return proc, nil
+// acquire returns a process for one request. It discards those that have ended while they were idle.
+func (p *Pool) acquire(key string) (*slot, *wire.Error) {
+	for began := time.Now(); ; {
+		w := p.enqueue(key)
+		<-w.done
+		// If each new process ends at once, the request fails with the cause.
+		if w.failure != nil || !w.slot.process.hasEnded() || w.slot.created.After(began) && w.slot.process.seq == 1 {
+			return w.slot, w.failure
 		}
+
+		p.discard(w.slot)
+		if v := w.slot.process.violation(); v != nil {
+			p.fault("between two requests, the function " + v.text)
+		}
+	}
+}
+
+func (p *Pool) enqueue(key string) *waiter {
+	p.budget.mu.Lock()
+	defer p.budget.mu.Unlock()
+
+	w := &waiter{since: time.Now(), done: make(chan struct{})}
+	if p.open.Err() != nil {
+		w.refuse(errClosed())
+		return w
+	}
+	p.queue.Push(key, w)
+
+	// The first idle process is always preferred, so that it stays in the CPU's caches.
+	if i := slices.IndexFunc(p.slots, func(s *slot) bool { return s.state == fair.Idle }); i >= 0 {
+		p.handOver(p.slots[i], w.since)
+		return w
+	}
+
+	p.budget.waiting[p.owner] = p
+	if p.queue.Len() == 1 && !p.hasReadyProcess() {
+		p.budget.plan()
+	}
+	p.budget.schedule()
+
+	return w
+}
+
+func errClosed() *wire.Error {
+	return wire.Errorf(wire.Busy, "this version of the function has stopped; try again")
+}
+
+func (p *Pool) hasReadyProcess() bool {
+	return slices.ContainsFunc(p.slots, (*slot).isReady)
+}
+
+// expire refuses the requests that have waited too long. The oldest one outwaits the start of a first
+// process, to learn its outcome. The caller holds the budget's mutex.
+func (p *Pool) expire(now time.Time) {
+	spared := 0
+	cause := "the node has no room for a process of the function"
+	switch {
+	case p.hasReadyProcess():
+		cause = "all processes of the function are busy"
+	case p.isGrowing, p.next != nil && p.next.compiles:
+		spared = 1
+		cause = "the function's process is still starting"
+	}
+
+	for p.queue.Len() > spared && now.Sub(p.queue.At(spared).since) >= maxWait {
+		p.queue.Remove(spared).refuse(wire.Errorf(wire.Busy, "%s; try again", cause))
+	}
+}
+
+// release ends a request's use of a process.
+func (p *Pool) release(s *slot, key string) {
+	p.budget.mu.Lock()
+	defer p.budget.mu.Unlock()
+
+	now := time.Now()
+	p.queue.Charge(key, now.Sub(s.since))
+
+	hasOther := slices.ContainsFunc(p.slots, func(other *slot) bool { return other != s && other.isReady() })
+	isSurplus := hasOther && now.Sub(p.waitedAt) > shrinkAfter
+	hasRecovered := s.niceness > fair.HeavyNiceness && !s.isHeavy && now.Sub(s.heavyAt) > renewAfter
+	if isSurplus || hasRecovered {
+		s.stop()
+	}
+
+	// A pool with a backlog never has an idle process, so other pools get their chance here.
+	if s.state == fair.Busy && len(p.budget.waiting) > 1 && now.Sub(s.offered) >= planEvery {
+		s.state, s.since, s.offered = fair.Idle, now, now
+		p.budget.plan()
+	}
+
+	if s.state != fair.Stopping {
+		p.handOver(s, now)
+	}
+}
+
+// handOver gives a free process to the next request, or leaves it idle. The caller holds the budget's
+// mutex.
+func (p *Pool) handOver(s *slot, now time.Time) {
+	s.since = now
+
+	switch {
+	case p.open.Err() != nil:
+		s.stop()
+	case p.queue.Len() == 0:
+		s.state = fair.Idle
 	default:
+		s.state = fair.Busy
+		w := p.queue.Pop()
+		w.slot = s
+		close(w.done)
 	}
-	tick := time.NewTicker(growAfter)
-	defer tick.Stop()
-	for waited := time.Duration(0); waited < maxWait; {
-		var proc *process
-		var turn chan struct{} // nil while the request may not start a process
-		if n := len(p.slots); n == 0 || waited > 0 && n < maxProcesses {
-			turn = p.starting
-		}
-		select {
-		case <-p.open.Done():
-			return nil, wire.Errorf(wire.Busy, "this version of the function has stopped; try again")
-		case proc = <-p.warm:
-		case proc = <-p.idle:
-		case turn <- struct{}{}:
-			if len(p.slots) < maxProcesses && len(p.warm)+len(p.idle) == 0 {
-				return p.grow()
-			}
-			<-p.starting
-		case <-tick.C:
-			waited += growAfter
-			p.waitedAt.Store(time.Now().UnixNano())
-		}
-		if proc != nil && p.isUsable(proc) {
-			return proc, nil
-		}
-	}
-	return nil, wire.Errorf(wire.Busy, "all processes of the function are busy; try again")
-}
-
-// grow starts a process, and then ends the caller's turn to do so.
-func (p *Pool) grow() (*process, error) {
-	defer func() { <-p.starting }()
-	p.slots <- struct{}{}
-	proc, err := start(p.open, p.config)
-	if err != nil {
-		<-p.slots
-		failure := wire.Errorf(wire.Busy, "cannot start a process for the function: %v", err)
-		p.fault(failure.Message)
-		return nil, failure
-	} else if failure := proc.describe(); failure != nil {
-		return nil, p.fail(proc, failure)
-	}
-	return proc, nil
-}
-
-// isUsable discards a process that has ended while it was idle.
-func (p *Pool) isUsable(proc *process) bool {
-	if !proc.hasEnded() {
-		return true
-	} else if p.discard(proc); proc.violation() != nil {
-		p.fault("between two requests, the function " + proc.violation().text)
-	}
-	return false
-}
-
-func (p *Pool) fail(proc *process, failure *wire.Error) error {
-	p.discard(proc)
-	p.fault(failure.Message)
-	return failure
 }
 
 func (p *Pool) fault(text string) {
@@ -185,27 +271,42 @@ func (p *Pool) fault(text string) {
 	}
 }
 
-func (p *Pool) discard(proc *process) {
-	proc.kill()
-	<-p.slots
+// discard returns once the process has ended, and all its output is in the log.
+func (p *Pool) discard(s *slot) {
+	p.budget.mu.Lock()
+	s.stop()
+	p.budget.mu.Unlock()
+
+	<-s.freed
 }
 
-// StopIdle stops the processes that have no request.
+// StopIdle stops the processes that have no request, and waits for them.
 func (p *Pool) StopIdle() {
-	for {
-		select {
-		case proc := <-p.warm:
-			p.discard(proc)
-		case proc := <-p.idle:
-			p.discard(proc)
-		default:
-			return
+	var stopped []*slot
+
+	p.budget.mu.Lock()
+	for _, s := range p.slots {
+		if s.state == fair.Idle {
+			s.stop()
+			stopped = append(stopped, s)
 		}
+	}
+	p.budget.mu.Unlock()
+
+	for _, s := range stopped {
+		<-s.freed
 	}
 }
 
 // Close kills all processes, which fails the running requests.
 func (p *Pool) Close() {
 	p.close()
+
+	p.budget.mu.Lock()
+	for p.queue.Len() > 0 {
+		p.queue.Remove(0).refuse(errClosed())
+	}
+	p.budget.mu.Unlock()
+
 	p.StopIdle()
 }

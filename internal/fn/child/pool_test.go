@@ -12,13 +12,14 @@ import (
 	"muster/wire"
 )
 
-// shellGuest answers each op by running its name as a command, with its own seq in $n.
-func shellGuest(t *testing.T) (ask func(command string) (string, error), faults *[]string) {
-	const script = `n=0; reply() { echo "{\"seq\":$n,\"reply\":$$}"; }
+// shellScript answers each op by running its name as a command, with its own seq in $n.
+const shellScript = `n=0; reply() { echo "{\"seq\":$n,\"reply\":$$}"; }
 		while read -r line; do n=$((n+1)); op=${line#*'"op":"'}; case $line in *'"op":'*) eval "${op%%\"*}";; *) reply;; esac; done`
+
+func shellGuest(t *testing.T) (ask func(command string) (string, error), faults *[]string) {
 	faults = new([]string)
 	p := New(Config{
-		Command: func() (*exec.Cmd, error) { return exec.Command("sh", "-c", script), nil },
+		Command: func() (*exec.Cmd, error) { return exec.Command("sh", "-c", shellScript), nil },
 		Log:     func() io.Writer { return io.Discard },
 		Fault:   func(text string) { *faults = append(*faults, text) },
 	})

@@ -16,6 +16,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"muster/internal/fn/budget/fair"
 	"muster/internal/fn/protocol"
 	"muster/wire"
 )
@@ -31,6 +32,7 @@ type process struct {
 
 	isSandboxed bool
 	ended       chan struct{} // is closed once the process has been reaped
+	begun       chan struct{} // signals a new phase
 	phase       atomic.Pointer[phase]
 	logged      atomic.Int64 // bytes of standard error in this phase
 	baseline    atomic.Int64 // the resident set once the module was compiled
@@ -38,12 +40,8 @@ type process struct {
 }
 
 // start starts a process, which is killed when ctx ends.
-func start(ctx context.Context, c Config) (_ *process, err error) {
-	cmd, err := c.Command()
-	if err != nil {
-		return nil, err
-	}
-	p := &process{cmd: cmd, isSandboxed: c.Sandboxed, ended: make(chan struct{})}
+func start(ctx context.Context, cmd *exec.Cmd, c Config) (_ *process, err error) {
+	p := &process{cmd: cmd, isSandboxed: c.Sandboxed, ended: make(chan struct{}), begun: make(chan struct{}, 1)}
 	in, toGuest, errIn := os.Pipe()
 	fromGuest, out, errOut := os.Pipe()
 	p.in, p.out, p.lines = toGuest, fromGuest, bufio.NewScanner(fromGuest)
@@ -61,6 +59,7 @@ func start(ctx context.Context, c Config) (_ *process, err error) {
 		return nil, err
 	}
 	if c.Sandboxed {
+		setNiceness(cmd.Process.Pid, fair.StartNiceness)
 		offerToOOMKiller(cmd.Process.Pid)
 	}
 	go func() {
@@ -70,7 +69,6 @@ func start(ctx context.Context, c Config) (_ *process, err error) {
 		// A descendant may hold the pipes open.
 		_, _ = p.out.SetReadDeadline(time.Now().Add(time.Second)), p.in.SetWriteDeadline(time.Now())
 	}()
-	go p.watch()
 	return p, nil
 }
 
@@ -100,17 +98,31 @@ func (p *process) signalGroup(s syscall.Signal) {
 	}
 }
 
-// describe waits until a new process has started. After an error, the process is unusable.
-func (p *process) describe() (failure *wire.Error) {
-	if p.isSandboxed {
-		p.begin(compiling)
-		if !p.lines.Scan() || len(p.lines.Bytes()) > 0 {
-			var reply protocol.Reply
-			_ = json.Unmarshal(p.lines.Bytes(), &reply) // it may be the reason
-			return p.failure("the compiler", reply.Fatal, "")
-		}
-		p.baseline.Store(usageOf(p.cmd.Process.Pid).resident)
+// Ready begins the line that a sandbox prints before any of its module's code runs. The rest of the line
+// names the kernel's protections that it lacks.
+const Ready = "ready:"
+
+// awaitSandbox waits for that line, and returns its rest. After an error, the process is unusable.
+func (p *process) awaitSandbox() (unconfined string, _ *wire.Error) {
+	if !p.isSandboxed {
+		return "", nil
 	}
+
+	p.begin(compiling)
+	p.lines.Scan()
+	unconfined, isReady := strings.CutPrefix(p.lines.Text(), Ready)
+	if !isReady {
+		var reply protocol.Reply
+		_ = json.Unmarshal(p.lines.Bytes(), &reply) // it may be the reason
+		return "", p.failure("the compiler", reply.Fatal, "")
+	}
+	p.baseline.Store(usageOf(p.cmd.Process.Pid).resident)
+
+	return unconfined, nil
+}
+
+// describe waits until the guest has started. After an error, the process is unusable.
+func (p *process) describe() (failure *wire.Error) {
 	p.description, failure = p.ask(protocol.Request{Type: protocol.TypeDescribe})
 	return failure
 }
@@ -180,7 +192,7 @@ func (p *process) describeEnd() *violation {
 		return &violation{code: wire.Internal, text: "broke the protocol: it closed its output"}
 	}
 	if status, _ := p.cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signal() == syscall.SIGKILL || status.Signal() == syscall.SIGTERM {
-		return &violation{code: wire.Busy, text: "was killed by another process, or by the kernel for lack of memory"}
+		return &violation{code: wire.Unavailable, text: "was killed by another process, or by the kernel for lack of memory"}
 	}
 	return &violation{code: wire.Internal, text: fmt.Sprintf("ended its process (%s); its log may say why", p.cmd.ProcessState)}
 }

@@ -51,10 +51,13 @@ var transports = map[string]*http.Transport{"http": newTransport(false), "https"
 
 func newTransport(isTLS bool) *http.Transport {
 	return &http.Transport{
-		ForceAttemptHTTP2: true, IdleConnTimeout: 30 * time.Second, MaxIdleConnsPerHost: 32, MaxResponseHeaderBytes: maxHeaders,
+		ForceAttemptHTTP2: true, IdleConnTimeout: 30 * time.Second, MaxResponseHeaderBytes: maxHeaders,
+		MaxIdleConnsPerHost: 128, MaxIdleConns: 512, // a function makes up to 128 fetches at once to one origin
+		// A transport goes on connecting after its request has ended, when no budget counts the socket.
+		TLSHandshakeTimeout: core.EffectTimeout,
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			host, _, _ := net.SplitHostPort(address) // the dialer rejects a malformed address
-			dialer := net.Dialer{Control: func(_, dialled string, _ syscall.RawConn) error {
+			dialer := net.Dialer{Timeout: core.EffectTimeout, Control: func(_, dialled string, _ syscall.RawConn) error {
 				to, err := netip.ParseAddrPort(dialled)
 				if err != nil {
 					return err

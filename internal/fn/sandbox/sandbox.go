@@ -2,7 +2,7 @@
 // executable, so every program that imports this package can host functions.
 //
 // A module is a WASI program, which wazero runs, or a bundle of JavaScript. It gets the standard streams, a
-// clock and random numbers, and no file, variable or socket.
+// clock and random numbers, and no file, variable or socket. On Linux, the kernel enforces that too.
 package sandbox
 
 import (
@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"runtime/debug"
+	"strings"
 	"syscall"
 
 	"github.com/go-json-experiment/json"
@@ -82,8 +83,23 @@ func run(path, cacheDir string) error {
 	return runScript(string(module))
 }
 
-// compiled tells the parent that the module's own code runs from now on.
-func compiled() { fmt.Fprintln(os.Stdout) }
+// mechanisms each restrict all threads of the process for good.
+var mechanisms = []struct {
+	name  string
+	apply func() error
+}{{"Landlock", applyLandlock}, {"seccomp", applySeccomp}}
+
+// enter confines the process, and tells the parent that the module's own code runs from now on.
+func enter() {
+	var lacking []string
+	for _, m := range mechanisms {
+		if err := m.apply(); err != nil {
+			lacking = append(lacking, fmt.Sprintf("%s (%v)", m.name, err))
+		}
+	}
+
+	fmt.Fprintln(os.Stdout, child.Ready+strings.Join(lacking, " and "))
+}
 
 func runScript(bundle string) error {
 	debug.SetMaxStack(child.MaxMemory)
@@ -96,7 +112,7 @@ func runScript(bundle string) error {
 			<-interrupts
 			s.Interrupt()
 		}()
-		compiled()
+		enter()
 	})
 	if err != nil {
 		return err

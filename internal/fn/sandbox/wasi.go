@@ -28,7 +28,8 @@ func runWASI(module []byte, cacheDir string) error {
 		return errors.New("has rejected the module: it exports no _start; build a program for wasip1, not a library or a component")
 	}
 	debug.FreeOSMemory()
-	compiled()
+	markCached(cacheDir)
+	enter()
 	// For a file, wazero would let the guest change its flags and times.
 	streams := wazero.NewModuleConfig().WithStdin(struct{ io.Reader }{os.Stdin}).WithStdout(struct{ io.Writer }{os.Stdout}).WithStderr(struct{ io.Writer }{os.Stderr})
 	_, err = engine.InstantiateModule(ctx, program, streams.WithArgs("function").WithSysWalltime().WithSysNanotime().WithSysNanosleep().WithRandSource(rand.Reader))

@@ -282,6 +282,7 @@ func (f *function) state() deployment.NodeState {
 	for _, i := range f.snapshot() {
 		if i.takesRequests() && (!i.isRetired() || s.Version == 0) {
 			s.State, s.Version = i.state(), i.version.Number
+			s.Unconfined = i.pool.Unconfined()
 		}
 		if !i.isRetired() && i.isActive() {
 			s.Problems = append(s.Problems, i.problems(time.Now())...)

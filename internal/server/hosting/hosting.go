@@ -64,6 +64,7 @@ type Host struct {
 	records  *store.Store[*deployment.Record]
 	readFile func(ctx context.Context, digest string, limit int, to io.Writer) error
 	secrets  fetch.Secrets
+	budget   nodeBudget
 
 	changed chan struct{} // the bucket may have a new revision
 	loads   chan struct{} // limits the live versions that are loaded at once
@@ -82,7 +83,7 @@ func New(c Config) *Host {
 		c.IdleAfter = 15 * time.Second
 	}
 	return &Host{
-		Config: c, functions: map[string]*function{}, stop: func() {},
+		Config: c, functions: map[string]*function{}, stop: func() {}, budget: newNodeBudget(),
 		changed: make(chan struct{}, 1), loads: make(chan struct{}, 4), synced: make(chan struct{}),
 	}
 }

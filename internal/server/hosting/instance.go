@@ -13,6 +13,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/deployment"
+	"muster/internal/fn/budget"
 	"muster/internal/fn/child"
 	"muster/internal/fn/core"
 	"muster/internal/fn/fetch"
@@ -64,6 +65,7 @@ func startInstance(ctx context.Context, f *function, v wire.FunctionVersion, acc
 	i.retireSoon = sync.OnceFunc(func() { time.AfterFunc(withdrawWithin, i.retire) })
 	i.step.Store(new("waiting for its turn"))
 	i.pool = child.New(child.Config{
+		Budget: f.host.budget.processes, Compiles: sandbox.Compiles,
 		Sandboxed: true, Fault: i.noteFault, Log: func() io.Writer { return &lineWriter{log: &f.log, version: v.Number} },
 		Command: func() (*exec.Cmd, error) { // the copy may have been deleted
 			path, err := f.host.fetchModule(context.WithoutCancel(ctx), v.SHA256, false)
@@ -137,7 +139,7 @@ func (i *instance) load(ctx context.Context, isCandidate bool) (*core.Function, 
 		return nil, err
 	}
 	i.step.Store(new("compiling"))
-	def, err := core.FromGuest(i.pool.Ask)
+	def, err := core.FromMeteredGuest(i.pool.Ask, budget.Checks(i.name))
 	switch {
 	case isTransient(err):
 		return nil, err
@@ -147,7 +149,7 @@ func (i *instance) load(ctx context.Context, isCandidate bool) (*core.Function, 
 		return nil, wire.Errorf(wire.InvalidRequest, "the module is the function %s", def.Name)
 	}
 	i.step.Store(new("verifying"))
-	def.Fetcher = fetch.New(i.host.secrets, i.allowFetch)
+	def.Fetcher = i.host.budget.fetches.Wrap(i.name, fetch.New(i.host.secrets, i.allowFetch))
 	return def, nil
 }
 

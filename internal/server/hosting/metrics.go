@@ -79,6 +79,7 @@ func (*Host) Describe(chan<- *prometheus.Desc) {}
 
 // Collect exports the metrics of the deployed functions.
 func (h *Host) Collect(out chan<- prometheus.Metric) {
+	h.collectBudget(out)
 	for _, f := range h.all() {
 		if !f.current().record.IsDeployed() {
 			continue

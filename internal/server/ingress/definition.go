@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/internal/custom"
+	"muster/internal/fn/budget"
 	"muster/internal/schema"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -67,7 +68,7 @@ func newDefinition(function string, schemas []byte) (*definition, error) {
 	}
 	d := &definition{decoded, map[string]opDefinition{}}
 	for name, op := range d.Ops {
-		d.ops[name] = opDefinition{op, sync.OnceValue(func() *schema.Rules { return rulesOf(op.Request) })}
+		d.ops[name] = opDefinition{op, sync.OnceValue(func() *schema.Rules { return rulesOf(op.Request).Metered(budget.Checks(function)) })}
 	}
 	return d, nil
 }

@@ -93,6 +93,8 @@ func checkBody(body []byte, rules *schema.Rules) error {
 	switch v := rules.Check(body); {
 	case v == nil:
 		return nil
+	case v.IsPostponed:
+		return schema.Postponed()
 	case v.Field == "":
 		return wire.Invalid("", "the body %s", v.Problem)
 	default:

@@ -173,6 +173,9 @@ func describeNode(node wire.FunctionNode) (text string) {
 	if node.Step != "" {
 		text += "; " + node.Step
 	}
+	if node.Unconfined != "" {
+		text += "; runs without " + node.Unconfined
+	}
 	return text
 }
 
