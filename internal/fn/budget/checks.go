@@ -24,6 +24,7 @@ const (
 	freeTime  = time.Millisecond
 
 	pauseEvery   = 2 * time.Millisecond
+	maxSlowdown  = 20 // beyond it, the node was suspended
 	maxCheckWait = 2 * time.Second
 )
 
@@ -35,7 +36,7 @@ var (
 
 type account struct {
 	used   atomic.Int64  // CPU time in nanoseconds
-	unpaid time.Duration // used since the last pause; belongs to the check that has the turn
+	unpaid time.Duration // time at work since the last pause; belongs to the check that has the turn
 
 	mu      sync.Mutex
 	waiting []chan struct{} // the first has the turn
@@ -92,6 +93,7 @@ func (a *account) leave(turn chan struct{}) {
 type check struct {
 	*account
 	due            time.Time     // when poll next has something to do
+	resumed        time.Time     // after the last wait or pause
 	turn           chan struct{} // nil while the check is free
 	began, charged time.Duration // readings of threadTime
 }
@@ -125,6 +127,7 @@ func (c *check) awaitTurn() bool {
 	checking.Add(1)
 	runtime.LockOSThread() // for threadTime
 	c.turn = turn
+	c.resumed = time.Now()
 	c.began = threadTime()
 	c.charged = c.began
 
@@ -136,11 +139,13 @@ func (c *check) charge() {
 	c.charged += used
 	c.used.Add(int64(used))
 
-	c.unpaid += used
+	// The pause follows the clock, because a node on a busy machine gets only a part of its cores.
+	c.unpaid += min(time.Since(c.resumed), used*maxSlowdown)
 	if c.unpaid >= pauseEvery {
 		time.Sleep(fair.Pause(c.unpaid, int(checking.Load()), Limits().Cores))
 		c.unpaid = 0
 	}
+	c.resumed = time.Now()
 }
 
 func (c *check) end() {
