@@ -9,10 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/fn"
+	"muster/internal/dial"
 	"muster/internal/testing/tier"
+	"muster/runtime/natstest"
 	"muster/wire"
 )
 
@@ -138,5 +141,54 @@ func TestShares_DeadLettersStopNothingElse(t *testing.T) {
 		if n := len(w.messages(wire.StreamDead, "muster.dead.registry.>")); n != 1 {
 			t.Errorf("the other function has %d dead letters", n)
 		}
+	})
+}
+
+// holdIDs stands between a stream and its publishers, as a leader for which the first id of every
+// message stays in process.
+func (w *world) holdIDs(subjects string) {
+	account := w.server.Server().GlobalAccount()
+	must(w.t, account.AddMapping(subjects, "held."+subjects))
+	must(w.t, account.AddMapping("passed."+subjects, subjects))
+
+	firstIDs := map[string]string{}
+	_, err := w.nc.Subscribe("held."+subjects, func(m *nats.Msg) {
+		event, id := m.Header.Get(wire.HeaderCEID), m.Header.Get(nats.MsgIdHdr)
+		if firstIDs[event] == "" {
+			firstIDs[event] = id
+		}
+		next := &nats.Msg{Subject: "passed" + strings.TrimPrefix(m.Subject, "held"), Reply: m.Reply, Header: m.Header, Data: m.Data}
+		if id != "" && id == firstIDs[event] {
+			next = message(m.Reply, `{"error":{"code":409,"err_code":10158,"description":"duplicate message id is in process"}}`)
+		}
+		_ = w.nc.PublishMsg(next) // fails only once the test has ended
+	})
+	must(w.t, err)
+	must(w.t, w.nc.Flush())
+}
+
+func TestStuckMessageIDBlocksNothing(t *testing.T) {
+	tier.Slow(t)
+	natstest.FakeTime(t, func(t *testing.T) {
+		server := natstest.StartOne(t)
+		w := newWorld(t, server, natstest.Connect(t, server.URL()))
+		w.serveBuiltIn(dial.Flags{NATS: server.URL()})
+		start(w, subscriber("count", "in.*"))
+		start(w, newForwarder())
+		w.holdIDs(wire.AllTriggers())
+		w.holdIDs(wire.DeadSubjects())
+
+		for range 5 {
+			w.expect("{}", "forward.do.k", by(1))
+			deliver(t, w.nc, "in.k", by(10))
+		}
+		w.await(`"value":55}`, "count.view.k")
+
+		trigger(t, w.nc, "count.add.k", "fails", by(2e6))
+		w.awaitDeadLetter("count.add.k", "TooHigh", "too high")
+		trigger(t, w.nc, "nobody.add.k", "unroutable", by(1))
+		w.awaitRelayed()
+		w.expect(`"changed":true`, "registry.replay.1", "")
+		w.expect(`"value":55}`, "count.view.k", "")
 	})
 }

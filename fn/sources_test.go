@@ -189,6 +189,7 @@ func TestSubscribe_FullStreamRefusesAndShowsInStatus(t *testing.T) {
 		start(w, subscriber("count", "in.*"))
 		w.awaitRelayed()
 		w.expectValues(map[string]int{"k": stored})
+		w.awaitProblemWith("count", "may have been lost at "+time.Now().UTC().Format(time.DateOnly))
 	})
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// sourceBytes is the initial limit of a source stream. JetStream reserves it in full.
+	// sourceBytes is the initial limit of a source stream. The registry raises it.
 	sourceBytes = 8 << 20
 	// sourceDuplicates is the shortest window that JetStream allows. It compares ids across subjects, so
 	// one publisher could suppress another's messages. The function detects repeats for each subject.

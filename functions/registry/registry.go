@@ -68,6 +68,7 @@ func New(deps Deps) runtime.Function {
 		Name: wire.Registry, Version: "1.0.0", Description: "keeps track of your own functions", Added: true, Provisions: true, Replays: true,
 		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}},
 		Keys:    []runtime.Key{definitionKeys},
+		Tasks:   []func(context.Context){r.sweepSources},
 		Glance:  &spec.StatusSection{Title: "functions", More: listCommand, Ops: []string{"list", "status", "history", "timers"}, Optional: true, Look: summarize},
 		Ops: slices.Concat([]runtime.Op{
 			runtime.NewOp[wire.Page, wire.CustomFunctions](runtime.Op{

@@ -31,7 +31,7 @@ func (r *registry) subscribe(ctx context.Context, req *runtime.Request[custom.Su
 	} else if err := custom.CheckPattern(pattern); err != nil {
 		return nil, wire.Invalid("pattern", "%v", err)
 	}
-	err := r.bus.CaptureSubjects(ctx, function, true, func(captured []string) []string {
+	err := r.capture(ctx, function, true, func(captured []string) []string {
 		// The server sets this header on a request from another account. With accounts, only grants
 		// direct messages to the stream, so that withdrawing one stops them.
 		if req.Header[wire.HeaderRequestInfo] != nil {
@@ -43,7 +43,26 @@ func (r *registry) subscribe(ctx context.Context, req *runtime.Request[custom.Su
 		return nil, wire.Invalid("pattern", "the subject %s overlaps those of another function or stream, and only one can take a message; "+
 			"find it with: nats stream ls --subject '%[1]s'", pattern)
 	}
+	if err == nil {
+		_ = r.growSource(ctx, function) // the replica asks again once messages wait
+	}
 	return struct{}{}, err
+}
+
+// capture is [runtime.Bus.CaptureSubjects], with the resize lock for an update. An update writes all of
+// the stream's settings, so it could otherwise undo growth, which discards messages.
+func (r *registry) capture(ctx context.Context, function string, create bool, patterns func(captured []string) []string) error {
+	info, err := r.bus.Account().Info(ctx, custom.SourceStream(function))
+	if err != nil || info == nil && !create {
+		return err
+	}
+	if info != nil {
+		captured := slices.DeleteFunc(info.Config.Subjects, func(s string) bool { return s == custom.SourceSubject(function, ">") })
+		if slices.Equal(patterns(captured), captured) {
+			return nil
+		}
+	}
+	return r.withResizeLock(ctx, func(ctx context.Context) error { return r.bus.CaptureSubjects(ctx, function, create, patterns) })
 }
 
 // withPattern returns the patterns that a stream captures once it has taken on another. It drops those
@@ -57,7 +76,7 @@ func withPattern(captured []string, pattern string, only []string) []string {
 
 // releaseSubjects lets other functions take the subjects of one that is removed. Waiting messages stay.
 func (r *registry) releaseSubjects(ctx context.Context, function string) error {
-	return r.bus.CaptureSubjects(ctx, function, false, func([]string) []string { return nil })
+	return r.capture(ctx, function, false, func([]string) []string { return nil })
 }
 
 // sourceProblems reports a source stream that is nearly full. No replica may be running to report it.

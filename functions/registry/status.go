@@ -62,7 +62,7 @@ func (r *registry) statusOf(ctx context.Context, function string, h hosted) (s w
 		h.addTo(&s, r.now().UTC())
 		s.Versions, s.Problems = slices.Compact(slices.Sorted(slices.Values(s.Versions))), s.Problems[:min(len(s.Problems), custom.MaxProblems)]
 	}
-	s.Problems = append(r.sourceProblems(ctx, function), s.Problems...)
+	s.Problems = slices.Concat(r.sourceProblems(ctx, function), s.Problems, r.lossProblems(ctx, function))
 	stream := wire.BucketStream(custom.Bucket(function))
 	switch info, err := r.bus.Account().Info(ctx, stream); {
 	case err != nil:

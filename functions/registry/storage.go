@@ -59,7 +59,7 @@ func (r *registry) grow(ctx context.Context, req *runtime.Request[custom.Grow]) 
 	}
 	if !req.Body.New {
 		refusal, err := r.resize(ctx, function, growOnDemand)
-		return custom.Grown{Refusal: refusal}, err
+		return custom.Grown{Refusal: refusal}, errors.Join(err, r.growSource(ctx, function))
 	}
 	if r.mayResize(ctx, function) {
 		if err := account.ProvisionSmall(ctx, bucketOf(function)); err != nil {

@@ -7,7 +7,7 @@ import (
 )
 
 // This file defines how status learns of refused messages whose publishers await no acknowledgement.
-// Whoever notices such a loss writes an empty key to the registry's bucket. Its time is that of the loss.
+// Whoever notices such a loss writes its cause to a key of the registry's bucket.
 
 // Loss is a kind of message that was refused.
 type Loss string

@@ -95,7 +95,7 @@ func (h *host) function(version string) spec.Function {
 	f.Ops, f.PrivateOps = h.ops()
 	f.Jobs, f.Preferred, f.Postponed = h.jobs(), h.preferred.Store, h.postponed
 	f.Tasks = []func(context.Context){
-		h.relay, h.timers.follow, h.timers.run, h.runSchedules, h.expire, h.checkRecords, h.awaitSeed, h.space.run, h.sources.run,
+		h.relay, h.timers.follow, h.timers.run, h.runSchedules, h.expire, h.checkRecords, h.awaitSeed, h.space.run, h.sources.run, h.sources.keepRoom,
 		h.index.maintain,
 		func(ctx context.Context) { h.publishDefinition(ctx, f) },
 	}

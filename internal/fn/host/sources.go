@@ -2,7 +2,6 @@ package host
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -18,15 +17,12 @@ import (
 	"muster/internal/custom"
 	"muster/internal/fn/core"
 	"muster/internal/fn/source"
-	"muster/internal/parallel"
-	"muster/internal/scan"
 	"muster/runtime/server"
 	"muster/runtime/spec"
-	"muster/runtime/store"
 	"muster/wire"
 )
 
-// This file relays the messages of the function's subscriptions from its source stream to the triggers
+// This file and source_relay.go relay the messages of the function's subscriptions from its source stream to the triggers
 // stream. Each batch is read from the start of the stream, published with ids that depend only on the
 // messages, and purged. A replica that dies in between leaves its successor nothing but to repeat that.
 
@@ -57,10 +53,17 @@ type sources struct {
 	announced bool                   // the registry has the patterns of this replica
 	subjects  int                    // of the stream, at the last check
 	problem   atomic.Pointer[string] // why the messages are not being stored; "" if they are
+
+	ahead        map[string]readAhead // by filter
+	firstTurn    int                  // the subscription that is relayed first
+	movedAt      time.Time            // when a message last left the stream
+	hasMessages  chan struct{}        // wakes keepRoom
+	reportedFull time.Time
 }
 
 func newSources(h *host) *sources {
 	s := &sources{host: h, stream: custom.SourceStream(h.def.Name), patterns: h.def.Grants().Sources}
+	s.ahead, s.hasMessages = map[string]readAhead{}, make(chan struct{}, 1)
 	s.problem.Store(new("not started yet"))
 	return s
 }
@@ -83,8 +86,23 @@ func (s *sources) run(ctx context.Context) {
 			pause, problem = unreadyInterval, wire.AsError(err).Message
 		}
 		s.problem.Store(&problem)
+
+		hasMessages := info != nil && info.State.Msgs > 0
+		if hasMessages {
+			signal(s.hasMessages)
+		}
+		if !hasMessages || !s.preferred.Load() {
+			clear(s.ahead)
+		}
+
 		if info != nil && s.preferred.Load() {
-			moved, err := s.relayAll(ctx, info.State, info.Created)
+			moved, err := s.relayAll(ctx, info)
+			if moved {
+				s.movedAt = time.Now()
+			}
+			if err != nil && wire.AsError(err).Code == wire.Busy && time.Since(s.movedAt) < idlePoll {
+				err = nil // the function is working off its queue
+			}
 			if ctx.Err() == nil {
 				s.problems.attempted(claimPrefix, "passing on the messages of its subscriptions", err)
 			}
@@ -147,86 +165,6 @@ func (s *sources) isCaptured(info *jetstream.StreamInfo) bool {
 	return info != nil && (len(info.Config.Subjects) == 1 || !slices.ContainsFunc(s.patterns, isMissing))
 }
 
-// relayAll relays one batch of each subscription, and reports whether any message has left the stream.
-func (s *sources) relayAll(ctx context.Context, state jetstream.StreamState, created time.Time) (moved bool, err error) {
-	if state.Msgs == 0 {
-		return false, nil
-	}
-	step := func(filter string, pass func(context.Context, []wire.Revision) ([]wire.Revision, error)) {
-		// The short deadline also keeps the purge from reaching a stream that was replaced meanwhile.
-		ctx, cancel := context.WithTimeout(ctx, 2*readTimeout)
-		defer cancel()
-		next := func(ctx context.Context, after uint64) (wire.Revision, error) { return s.next(ctx, filter, after) }
-		batch, stepErr := scan.Read(ctx, next, 0, state.LastSeq)
-		if len(batch) > 0 {
-			batch, stepErr = pass(ctx, batch)
-		}
-		if len(batch) > 0 && stepErr == nil {
-			var purged bool
-			purged, stepErr = s.purge(ctx, filter, batch[len(batch)-1].Revision)
-			// A filter with "*" reads a subject with the literal token ">", but does not purge it.
-			if !purged && stepErr == nil && batch[0].Revision == state.FirstSeq {
-				purged, stepErr = s.purge(ctx, "", batch[0].Revision)
-			}
-			moved = moved || purged
-		}
-		err = errors.Join(err, stepErr)
-	}
-	for _, sub := range s.def.Subscriptions {
-		step(sub.Subject, func(ctx context.Context, batch []wire.Revision) ([]wire.Revision, error) {
-			return s.relayBatch(ctx, sub, batch, created)
-		})
-	}
-	if !moved && s.now().Sub(state.FirstTime) > unmatchedAge {
-		step(">", s.rejectUnmatched)
-	}
-	return moved, err
-}
-
-// relayBatch publishes the first messages of a batch as triggers, and returns them. created is the
-// stream's creation time.
-func (s *sources) relayBatch(ctx context.Context, sub core.Subscription, batch []wire.Revision, created time.Time) ([]wire.Revision, error) {
-	key := claimPrefix + wire.EscapeKey(sub.Subject)
-	stored, err := store.Read(ctx, s.bucket, key)
-	if err != nil {
-		return nil, err
-	}
-	var c claim
-	if stored.Absent() || json.Unmarshal(stored.Value, &c) != nil || batch[0].Time.After(c.Through) {
-		c = claim{Through: batch[len(batch)-1].Time, At: s.now()}
-		value, err := json.Marshal(c)
-		if err == nil {
-			err = s.write(ctx, store.Entry{Key: key, Value: value, Follows: stored.Revision, Header: map[string][]string{wire.HeaderRollup: {wire.RollupSubject}}})
-		}
-		if err != nil {
-			return nil, err
-		}
-	} else if end := slices.IndexFunc(batch, func(m wire.Revision) bool { return m.Time.After(c.Through) }); end > 0 {
-		batch = batch[:end]
-	}
-	return batch, parallel.ForEach(len(batch), maxPublishes, func(i int) error {
-		expires := c.At.Add(store.TriggerWindow)
-		// A message from a backup may have been applied since, so it becomes a dead letter like a restored trigger.
-		if stored := batch[i].Time; stored.Before(created.Add(-restoredBefore)) {
-			expires = stored
-		}
-		msg, err := s.trigger(sub, batch[i], expires)
-		if err != nil {
-			return s.reject(ctx, batch[i], wire.AsError(err))
-		}
-		reply, err := s.bus.Account().Link().Requests.Request(ctx, msg)
-		if errors.Is(err, nats.ErrMaxPayload) {
-			return s.reject(ctx, batch[i], store.TooLarge("the message", len(msg.Data), s.bus.MaxValue()))
-		} else if err == nil {
-			_, err = server.DecodeAck(reply)
-		}
-		if err != nil {
-			return server.AsUnavailable("stream "+wire.StreamTriggers, err)
-		}
-		return nil
-	})
-}
-
 // trigger returns the trigger for a message.
 func (s *sources) trigger(sub core.Subscription, m wire.Revision, expires time.Time) (*nats.Msg, error) {
 	key, _ := source.Key(sub.Subject, m.Key) // the message was read with that filter
@@ -259,16 +197,20 @@ func storedID(m wire.Revision) string {
 }
 
 // rejectUnmatched dead-letters the first messages of a batch that have waited for a subscription in
-// vain, and returns them.
-func (s *sources) rejectUnmatched(ctx context.Context, batch []wire.Revision) ([]wire.Revision, error) {
-	if end := slices.IndexFunc(batch, func(m wire.Revision) bool {
-		return s.now().Sub(m.Time) <= unmatchedAge || slices.ContainsFunc(s.patterns, func(p string) bool { _, ok := source.Key(p, m.Key); return ok })
-	}); end >= 0 {
-		batch = batch[:end]
+// vain, and returns their number.
+func (s *sources) rejectUnmatched(ctx context.Context, batch []wire.Revision) (int, error) {
+	for i, m := range batch {
+		isMatched := slices.ContainsFunc(s.patterns, func(p string) bool { _, ok := source.Key(p, m.Key); return ok })
+		if isMatched || s.now().Sub(m.Time) <= unmatchedAge {
+			return i, nil
+		}
+
+		reason := wire.Invalid("subject", "the function does not subscribe to %.200q; subscribe to it, or withdraw its grant", m.Key)
+		if err := s.reject(ctx, m, reason); err != nil {
+			return i, err
+		}
 	}
-	return batch, parallel.ForEach(len(batch), maxPublishes, func(i int) error {
-		return s.reject(ctx, batch[i], wire.Invalid("subject", "the function does not subscribe to %.200q; subscribe to it, or withdraw its grant", batch[i].Key))
-	})
+	return len(batch), nil
 }
 
 // reject stores a dead letter for a message that cannot become a request.

@@ -2,6 +2,7 @@ package audit
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -9,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
@@ -207,6 +210,32 @@ func TestRestore_ReplacesTheEntriesAndKeepsTheirTimes(t *testing.T) {
 		f.expect(Filter{Since: day(-8), Until: day(-4)}, "1 2")
 		if err := f.Restore(t.Context(), []Stored{{Class: 3}}); err == nil {
 			t.Error("an unknown class is restored")
+		}
+	})
+}
+
+func TestRecorder_GetsPastAStuckID(t *testing.T) {
+	withRecorder(t, func(t *testing.T, f *fixture) {
+		// The subscriber stands in for a stream whose leader keeps the first id in process.
+		nc, stuck, stored := natstest.Connect(t, f.node.URL()), "", make(chan struct{}, 10)
+		_, err := nc.Subscribe(subject(Change, "*"), func(m *nats.Msg) {
+			ack := `{"stream":"AUDIT","seq":1}`
+			if id := m.Header.Get(nats.MsgIdHdr); stuck == "" || stuck == id {
+				stuck, ack = id, `{"error":{"code":409,"err_code":10158}}`
+			} else {
+				stored <- struct{}{}
+			}
+			_ = m.Respond([]byte(ack)) // the count below shows a failure
+		})
+		if err := errors.Join(err, nc.Flush()); err != nil {
+			t.Fatal(err)
+		}
+
+		f.record(Change, "alice", "first")
+		f.record(Change, "alice", "second")
+		time.Sleep(5 * time.Second)
+		if len(stored) != 2 {
+			t.Errorf("%d entries are stored", len(stored))
 		}
 	})
 }
