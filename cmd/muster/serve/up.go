@@ -7,8 +7,10 @@ import (
 	"path/filepath"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
 
 	"muster/cmd/muster/cli"
+	"muster/internal/server/door"
 	"muster/internal/server/hosting"
 	"muster/internal/server/ingress"
 	"muster/internal/server/node"
@@ -70,6 +72,15 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 		srv.WaitForShutdown()
 	}()
 	url := srv.ClientURL()
+	doorConn, err := nats.Connect(url, nats.Name("muster up"), nats.InProcessServer(srv), nats.MaxReconnects(-1))
+	if err != nil {
+		return fmt.Errorf("connect to the embedded NATS server: %w", err)
+	}
+	entrance, err := door.Open(srv.GlobalAccount(), doorConn, log)
+	if err != nil {
+		return err
+	}
+	defer entrance.Close()
 	dns, err := listenDNS(c.DNS, "muster.", nil) // nil means that all functions are served
 	if err != nil {
 		return err

@@ -70,23 +70,19 @@ func NewMeter(nc *nats.Conn, seesDurable func(queue string) bool) *Meter {
 // can store promptly. publish must wait for their acknowledgements. If there is no room for the first
 // message, Round returns a [wire.Busy] error instead. messages must not be empty.
 func (m *Meter) Round(ctx context.Context, name string, messages []*nats.Msg, publish func([]*nats.Msg)) error {
-	q := m.use(name)
-	defer m.release(q)
-	select {
-	case q.turn <- struct{}{}:
-		defer func() { <-q.turn }()
-	case <-ctx.Done():
-		return server.AsUnavailable("stream "+wire.StreamTriggers, ctx.Err())
+	q, err := m.acquire(ctx, name)
+	if err != nil {
+		return err
 	}
+	defer m.release(q)
 
 	sizes := make([]int64, min(len(messages), q.window.size))
 	for i := range sizes {
-		sizes[i] = int64(messages[i].Size() + storedOverhead)
+		sizes[i] = sizeOf(messages[i])
 	}
 
 	n := fill{}.round(0, sizes)
 	if name != DeadLetters {
-		var err error
 		if n, err = m.admit(ctx, q, sizes); err != nil {
 			return err
 		}
@@ -97,6 +93,36 @@ func (m *Meter) Round(ctx context.Context, name string, messages []*nats.Msg, pu
 	publish(messages[:n])
 	q.window = q.window.after(n, time.Since(began))
 	return nil
+}
+
+// Admit is like [Meter.Round] for one message that needs neither order nor pacing. The caller publishes
+// it, and then calls done.
+func (m *Meter) Admit(ctx context.Context, name string, message *nats.Msg) (done func(), err error) {
+	q, err := m.acquire(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	defer m.release(q)
+
+	sizes := []int64{sizeOf(message)}
+	if _, err := m.admit(ctx, q, sizes); err != nil {
+		return nil, err
+	}
+	return func() { m.finish(sizes) }, nil
+}
+
+func sizeOf(message *nats.Msg) int64 { return int64(message.Size() + storedOverhead) }
+
+// acquire waits for a queue's turn, which the caller must release.
+func (m *Meter) acquire(ctx context.Context, name string) (*queue, error) {
+	q := m.use(name)
+	select {
+	case q.turn <- struct{}{}:
+		return q, nil
+	case <-ctx.Done():
+		m.leave(q)
+		return nil, server.AsUnavailable("stream "+wire.StreamTriggers, ctx.Err())
+	}
 }
 
 func (m *Meter) use(name string) *queue {
@@ -116,6 +142,11 @@ func (m *Meter) use(name string) *queue {
 }
 
 func (m *Meter) release(q *queue) {
+	<-q.turn
+	m.leave(q)
+}
+
+func (m *Meter) leave(q *queue) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q.users--

@@ -139,7 +139,7 @@ func (g *Ingress) post(x *exchange) (_ int, _ []byte, err error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	return enqueue(x, op, x.session.source, x.session.request)
+	return g.enqueue(x, op, x.session.source, x.session.request)
 }
 
 // call sends a request, and returns the function's reply. It reads the function's definition only to

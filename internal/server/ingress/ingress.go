@@ -23,7 +23,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"muster/functions/secret"
+	"muster/internal/custom"
 	"muster/internal/exit"
+	"muster/internal/fn/share"
 	"muster/internal/network"
 	"muster/internal/seal"
 	"muster/internal/server/role"
@@ -34,9 +36,9 @@ import (
 const (
 	headerTimeout = 5 * time.Second  // for the TLS handshake, and then for the headers
 	readTimeout   = 10 * time.Second // for the headers and the body
-	lookupTimeout = 2 * time.Second  // for each read of a definition or a secret
+	lookupTimeout = 2 * time.Second  // for each read of a definition, a secret or a function's share
 	replyTimeout  = 5 * time.Second  // a function gives up after 4 s, and says so
-	writeTimeout  = readTimeout + 2*lookupTimeout + replyTimeout + time.Second
+	writeTimeout  = readTimeout + 3*lookupTimeout + replyTimeout + time.Second
 	idleTimeout   = time.Minute // between the requests of one connection
 )
 
@@ -66,8 +68,9 @@ type Ingress struct {
 	listener *listener
 	bus      *runtime.Bus
 	log      *slog.Logger
-	sessions *sessions // nil without tokens
-	local    *session  // nil with tokens
+	sessions *sessions    // nil without tokens
+	local    *session     // nil with tokens
+	meter    *share.Meter // nil with tokens, because a node meters all of its publishers
 
 	definitions cache[*definition]
 	secrets     cache[[][]byte]
@@ -89,6 +92,9 @@ func Listen(c Config) (_ *Ingress, err error) {
 		// Its requests would be applied, but no custom function may reply to it.
 		g.local.nc.Close()
 		return nil, errors.Join(exit.With(exit.Usage, fmt.Errorf("the user %s cannot call custom functions; name a caller or an operator with --ingress-context", user)), socket.Close())
+	}
+	if c.Users == nil {
+		g.meter = share.NewMeter(c.Bus.Conn(), custom.IsQueue)
 	}
 	g.definitions.load, g.secrets.load = g.readDefinition, secret.WebhookKeys(secret.Deps{Bus: c.Bus, Key: c.Key})
 	g.responses = prometheus.NewCounterVec(prometheus.CounterOpts{Name: "muster_ingress_responses_total", Help: "Responses of the HTTP ingress, by status."}, []string{"status"})

@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"errors"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"muster/internal/custom"
+	"muster/internal/fn/share"
 	"muster/internal/schema"
 	"muster/runtime/payload"
 	"muster/runtime/server"
@@ -33,7 +35,7 @@ func isOwnSource(source string) bool {
 
 // enqueue checks a request, and stores it as a trigger with publish. The trigger's source and id form
 // its request id. They are a CloudEvent's own, except in a webhook's delivery.
-func enqueue(x *exchange, op opDefinition, source string, publish func(*nats.Msg) (*nats.Msg, error)) (int, []byte, error) {
+func (g *Ingress) enqueue(x *exchange, op opDefinition, source string, publish func(*nats.Msg) (*nats.Msg, error)) (int, []byte, error) {
 	if !op.Triggerable {
 		return 0, nil, wire.Invalid("op", "the op %s changes nothing, so it takes no events and cannot respond asynchronously", x.op)
 	}
@@ -67,10 +69,7 @@ func enqueue(x *exchange, op opDefinition, source string, publish func(*nats.Msg
 	if valid := spec.TraceOf(trace); valid != "" {
 		m.Header.Set(wire.HeaderTraceparent, valid)
 	}
-	ack, err := publish(m)
-	if err == nil {
-		_, err = server.DecodeAck(ack)
-	}
+	err = g.storeTrigger(x.function, m, publish)
 	if _, isExplained := errors.AsType[*wire.Error](err); isExplained {
 		return 0, nil, err
 	} else if err != nil {
@@ -80,6 +79,25 @@ func enqueue(x *exchange, op opDefinition, source string, publish func(*nats.Msg
 		x.response.Set("Preference-Applied", "respond-async")
 	}
 	return http.StatusAccepted, receipt, nil
+}
+
+// storeTrigger publishes m, provided that its function has not used up its share of the stream.
+func (g *Ingress) storeTrigger(function string, m *nats.Msg, publish func(*nats.Msg) (*nats.Msg, error)) error {
+	if g.meter != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+		defer cancel()
+		done, err := g.meter.Admit(ctx, function, m)
+		if err != nil {
+			return wire.AsError(err).With("outcome", wire.NotApplied)
+		}
+		defer done()
+	}
+
+	ack, err := publish(m)
+	if err != nil {
+		return err
+	}
+	return share.CheckAck(ack)
 }
 
 // checkBody returns an error if an op with the given rules would reject body. Where only the op's Go type

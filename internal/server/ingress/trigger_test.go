@@ -146,3 +146,20 @@ func TestOpenAPI_DescribesWhatTheCallerMayUse(t *testing.T) {
 		})
 	}
 }
+
+func TestTriggers_StayWithinTheirShareOnAnyServer(t *testing.T) {
+	inWorld(t, false, func(w *world) {
+		js, err := jetstream.New(w.nc)
+		must(w.t, err)
+		stream, err := js.Stream(w.t.Context(), wire.StreamTriggers)
+		must(w.t, err)
+		config := stream.CachedInfo().Config
+		config.MaxBytes = 100_000
+		_, err = js.UpdateStream(w.t.Context(), config)
+		must(w.t, err)
+
+		body := `{"item":"a"}` + strings.Repeat(" ", 20_000)
+		w.expect(202, "", "POST /shop/buy/k", body, async)
+		w.expect(503, "triggers of shop have used up their share", "POST /shop/buy/k", body, async)
+	})
+}

@@ -60,7 +60,7 @@ func (g *Ingress) deliver(x *exchange) (_ int, _ []byte, err error) {
 	} else if x.Header.Get(gitHubEvent) == "ping" { // GitHub tests a new webhook
 		return http.StatusOK, []byte("{}"), nil
 	}
-	return enqueue(x, op, "/webhook", func(m *nats.Msg) (*nats.Msg, error) {
+	return g.enqueue(x, op, "/webhook", func(m *nats.Msg) (*nats.Msg, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
 		defer cancel()
 		return g.bus.Account().Link().Requests.Request(ctx, m)

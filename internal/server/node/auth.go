@@ -19,6 +19,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"muster/internal/server/audit"
+	"muster/internal/server/door"
 	"muster/internal/server/role"
 	"muster/internal/server/users"
 	"muster/internal/steer"
@@ -73,7 +74,7 @@ var requestConnections = []string{users.CallConnection, users.WatchConnection, u
 func loginOf(r role.Role) login {
 	l := login{name: r.User(), account: r.Account(), permissions: r.Permissions()}
 	if l.account == role.AccountInside { // requests from other accounts are checked before they are routed
-		l.permissions.Publish = steer.WithCopies(l.permissions.Publish)
+		l.permissions.Publish = door.WithEntrance(steer.WithCopies(l.permissions.Publish))
 	}
 	return l
 }

@@ -29,6 +29,7 @@ import (
 	"muster/internal/server/audit"
 	"muster/internal/server/backup"
 	"muster/internal/server/builtin"
+	"muster/internal/server/door"
 	"muster/internal/server/enrol"
 	"muster/internal/server/pki"
 	"muster/internal/server/role"
@@ -68,6 +69,7 @@ type Node struct {
 	auth  *authenticator
 	log   *usersLog
 	disk  diskState
+	door  *door.Door
 
 	clientTLS *tls.Config // presents the node's certificate
 
@@ -157,12 +159,14 @@ func (n *Node) start() error {
 	if err := startNATS(n.srv, logger); err != nil {
 		return err
 	}
+	if err := n.openDoor(keys[2]); err != nil {
+		return err
+	}
 	n.auth.read(func(d *users.Directory) { n.auth.importFunctions(d.Users) })
 	n.loadHosted()
 	for i, conn := range []**nats.Conn{&n.usersConn, &n.enrolConn, &n.insideConn} {
-		logError := func(_ *nats.Conn, _ *nats.Subscription, err error) { n.Log.Warn("nats error", "cause", err) }
-		if *conn, err = n.dial(keys[i], nats.Name("muster server"), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond), nats.ErrorHandler(logError)); err != nil {
-			return fmt.Errorf("connect to the embedded NATS server: %w", err)
+		if *conn, err = n.dialOwn(keys[i]); err != nil {
+			return err
 		}
 	}
 	if n.log.js, err = jetstream.New(n.usersConn); err != nil {
@@ -211,6 +215,16 @@ func (n *Node) DialBoard(options ...nats.Option) (*nats.Conn, error) {
 	return n.dial(n.boardKey, append(options, nats.CustomInboxPrefix(boardRole.Inbox()))...)
 }
 
+// dialOwn opens one of the node's own connections.
+func (n *Node) dialOwn(key enrol.Key) (*nats.Conn, error) {
+	logError := func(_ *nats.Conn, _ *nats.Subscription, err error) { n.Log.Warn("nats error", "cause", err) }
+	nc, err := n.dial(key, nats.Name("muster server"), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond), nats.ErrorHandler(logError))
+	if err != nil {
+		return nil, fmt.Errorf("connect to the embedded NATS server: %w", err)
+	}
+	return nc, nil
+}
+
 func (n *Node) dial(key enrol.Key, options ...nats.Option) (*nats.Conn, error) {
 	return nats.Connect("nats://"+n.self().String(), append(options, nats.InProcessServer(n.srv), nats.Nkey(key.Public, key.Sign), nats.SkipHostLookup())...)
 }
@@ -232,6 +246,9 @@ const stopTimeout = 15 * time.Second
 func (n *Node) Stop() {
 	n.stop()
 	n.tasks.Wait()
+	if n.door != nil {
+		n.door.Close()
+	}
 	if n.audit != nil {
 		n.audit.Close()
 	}
