@@ -26,6 +26,7 @@ import (
 // process. Tests in fake time (see natstest.FakeTime) use it instead of the built binary.
 type inProcessCommands struct {
 	Serve    serve.Command       `cmd:""`
+	Server   serve.Server        `cmd:""`
 	Sled     edge.Sled           `cmd:""`
 	Hive     edge.Hive           `cmd:""`
 	Status   status.Command      `cmd:""`

@@ -333,7 +333,8 @@ func (s *authServer) unused(log *trace) (all []string) {
 		for verb, subjects := range map[string][]string{"PUB ": p.publish, "SUB ": p.subscribe} {
 			for _, subject := range subjects {
 				by := did[board.ReplaceAllString(user, "*")]
-				if sharedSetup.MatchString(subject) {
+				// The registry pings the other functions only after an upgrade, as in TestReleased_LevelOnOwnNATS.
+				if sharedSetup.MatchString(subject) || user == "function.registry" && verb == "PUB " && wire.IsDiscovery(subject) {
 					by = anybody
 				}
 				if rarelyUsed[subject] == "" && !scans.MatchString(subject) && !onlyOnNodes.MatchString(subject) && !used(by, verb+subject) {

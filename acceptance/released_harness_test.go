@@ -5,7 +5,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 
@@ -32,7 +31,7 @@ func releasesFrom(oldest string) []string {
 // shares its format version with the current code until a request or a record changes.
 func hasOlderFormat(commit string) bool {
 	version := slices.Index(allReleases, commit) + 1
-	return strconv.Itoa(version) != release.Current
+	return version != release.Current
 }
 
 // eachRelease runs a test with the binary of each release.

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"muster/internal/health"
+	"muster/internal/release"
 	"muster/internal/steer"
 	"muster/runtime/kv"
 	"muster/runtime/link"
@@ -76,6 +77,8 @@ type Bus struct {
 	observe  func(context.Context, string, *Op, *spec.Inbound, any, *wire.Error)
 	deferred deferredReplies    // replies waiting for a reconnect
 	budget   subscriptionBudget // limits the extra subscriptions of all functions
+
+	level release.Gate
 
 	serviceLinks serviceLinks
 	inboxes      sharedInboxes // for the replies to forwarded requests

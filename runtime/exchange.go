@@ -62,6 +62,12 @@ func (x *exchange) handle() error {
 	if err := in.Parse(x.path, x.op); err != nil {
 		return err
 	}
+
+	in.Level = x.service.bus.Level()
+	if err := in.Level.Outdated(); err != nil {
+		return err
+	}
+
 	// The handler's context ends at the soft deadline, and timeOut is called at the hard one. Both
 	// precede the caller's timeout, so that an error reply still arrives in time. sweepEvery is the
 	// interval at which deadlines are checked.

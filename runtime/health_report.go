@@ -62,6 +62,7 @@ func (b *Bus) buildReport() (r health.Report) {
 	ctx, cancel := context.WithTimeout(b.link.Closing, reportTimeout)
 	defer cancel()
 	r.Host, _ = os.Hostname() // on error, the replica is shown by its id
+	r.Level = b.level.State()
 	if b.disk != nil {
 		r.Disk = new(b.disk())
 	}

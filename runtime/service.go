@@ -92,6 +92,9 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 		s.workers.Go(func() { task(b.link.Feeding) }) // Stop cancels the Feeding context
 	}
 	b.awaitReady(ctx, fn)
+	if err := b.level.Outdated(); err != nil {
+		return nil, err
+	}
 	// Ops with side effects need the stall detector, so that they can reject requests that expired
 	// while this process or its server was paused.
 	if slices.ContainsFunc(fn.Ops, func(o Op) bool { return fn.Acts(&o) }) {
@@ -114,7 +117,7 @@ func (b *Bus) Serve(ctx context.Context, fn Function, reg prometheus.Registerer)
 	}
 	version = cmp.Or(b.version, version) // a configured version overrides the function's
 	stats := &microStats{metrics: s.metrics, counters: map[string]*micro.EndpointStats{}}
-	metadata := map[string]string{"function": fn.Name, release.Key: release.Current, health.ReplicaKey: b.id}
+	metadata := map[string]string{"function": fn.Name, release.Key: strconv.Itoa(release.Current), health.ReplicaKey: b.id}
 	maps.Copy(metadata, fn.Metadata)
 	svc, err := micro.AddService(l.NC, micro.Config{
 		Name: wire.Service(fn.Name), Version: version, Description: fn.Description,

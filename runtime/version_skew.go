@@ -25,6 +25,10 @@ const (
 	olderPollWait     = 500 * time.Millisecond // how long each poll collects replies
 )
 
+// Level returns what this process knows of the cluster's level or, if it serves a custom function, of that
+// function's. Code that writes a new stored format checks it first.
+func (b *Bus) Level() *release.Gate { return &b.level }
+
 // olderReplicas counts replicas by the name of their release.
 type olderReplicas map[string]int
 

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -16,7 +17,7 @@ func TestOlder_DetectsEveryEarlierRelease(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := natstest.Start(t)
 		nc := natstest.Connect(t, s.URL())
-		for _, metadata := range []map[string]string{nil, {"release": "2"}, {"release": "2"}, {"release": "3"}, {release.Key: release.Current}, {release.Key: "99"}} {
+		for _, metadata := range []map[string]string{nil, {"release": "2"}, {"release": "2"}, {"release": "3"}, {release.Key: strconv.Itoa(release.Current)}, {release.Key: "99"}} {
 			if _, err := micro.AddService(nc, micro.Config{Name: wire.Service("own"), Version: "1.0.0", Metadata: metadata}); err != nil {
 				t.Fatal(err)
 			}

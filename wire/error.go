@@ -35,6 +35,8 @@ const (
 	BucketMissing        = "bucket_missing"        // a required key-value bucket does not exist
 	PermissionDenied     = "permission_denied"     // Muster's NATS user lacks a permission
 	ServerTooOld         = "server_too_old"        // the NATS server's version is not supported
+	LevelTooLow          = "level_too_low"         // the request uses a feature above the cluster's level
+	ReplicaTooOld        = "replica_too_old"       // the replica is below the cluster's level, and is stopping
 )
 
 // Values of Details["outcome"], which every error of an op that changes state has. They state

@@ -38,6 +38,9 @@ func bucketOf(kind string) spec.BucketSpec {
 }
 
 func (r *registry) events(ctx context.Context, req *runtime.Request[custom.EventQuery]) (any, error) {
+	if req.Body.Level {
+		return custom.EventPage{FunctionLevel: r.levelOf(ctx, req.IDs[0])}, nil
+	}
 	if after := req.Body.TimersAfter; after != nil {
 		return r.timers(ctx, req.IDs[0], *after) // not the kind, which a grant may let name another function
 	}

@@ -27,6 +27,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/deployment"
+	"muster/internal/release"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -46,6 +47,8 @@ type registry struct {
 	dead    trigger.DeadLetters
 	now     func() time.Time // by the NATS server's clock
 	inbox   string           // the prefix of this replica's reply subjects for sends
+
+	searched searchPositions
 
 	nodes       deployment.Nodes
 	deployments *store.Store[*deployment.Record]
@@ -78,7 +81,7 @@ func New(deps Deps) runtime.Function {
 				Name: "remove", Description: "forget a hosted or stopped function and dead-letter its triggers, but keep its records", IDs: function, Changes: true,
 				Codes: []wire.Code{wire.FunctionRunning, wire.RequestIDReused, wire.Contended, wire.CorruptRecord}, Command: spec.Command{Examples: []string{"counter"}},
 			}, r.remove),
-			runtime.NewOp[custom.Report, struct{}](runtime.Op{
+			runtime.NewOp[custom.Report, custom.FunctionLevel](runtime.Op{
 				Name: custom.OpReport, Description: "record the heartbeat of a custom function's replica", IDs: function, Private: true,
 				Codes: []wire.Code{wire.Contended, wire.CorruptRecord},
 			}, r.report),
@@ -109,23 +112,35 @@ var entryCodec = store.Codec[*entry]{
 }
 
 func (r *registry) report(ctx context.Context, req *runtime.Request[custom.Report]) (any, error) {
-	function, report := req.IDs[0], req.Body
-	if err := checkReport(function, report); err != nil {
+	if err := r.recordReport(ctx, req); err != nil {
 		return nil, err
 	}
+
+	// A released replica ignores the reply, so the level is not read for it.
+	if id := req.Body.Replica; id != custom.HostedReplica && custom.ReplicaLevel(id) == release.Ungated {
+		return custom.FunctionLevel{}, nil
+	}
+	return r.levelOf(ctx, req.IDs[0]), nil
+}
+
+func (r *registry) recordReport(ctx context.Context, req *runtime.Request[custom.Report]) error {
+	function, report := req.IDs[0], req.Body
+	if err := checkReport(function, report); err != nil {
+		return err
+	}
 	if report.Replica == custom.HostedReplica && r.nodes == nil {
-		return struct{}{}, nil // a node will answer a later report
+		return nil // a node will answer a later report
 	} else if report.Replica == custom.HostedReplica {
 		// A replica that a removal has overtaken must not bring its consumers back.
 		if stored, err := r.deployments.View(ctx, function); err != nil || !stored.Doc.IsDeployed() {
-			return struct{}{}, err
+			return err
 		}
-		return struct{}{}, r.afterReport(ctx, function, req)
+		return r.afterReport(ctx, function, req)
 	}
 	// Record the report first, so that status shows a function whose storage cannot be created.
 	now := r.now().UTC()
 	_, err := r.entries.Update(ctx, function, store.Origin{}, func(e *entry, _ uint64) (bool, error) { return true, e.record(report, now) })
-	return struct{}{}, cmp.Or(r.afterReport(ctx, function, req), err)
+	return cmp.Or(r.afterReport(ctx, function, req), err)
 }
 
 func (r *registry) remove(ctx context.Context, req *runtime.Request[struct{}]) (any, error) {

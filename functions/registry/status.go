@@ -7,6 +7,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/parallel"
+	"muster/internal/release"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -69,6 +70,9 @@ func (r *registry) statusOf(ctx context.Context, function string, h hosted) (s w
 		s.Problems = append(s.Problems, wire.AsError(err).Message)
 	case info != nil: // the replicas report a missing bucket
 		addStorage(&s, info)
+		if !h.exists() && areAllBelow(release.PendingKeys, stored.Doc.live(r.now())) {
+			s.Problems = append(s.Problems, r.strandedProblems(ctx, function, info)...)
+		}
 	}
 	return s, nil
 }

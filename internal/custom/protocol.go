@@ -12,7 +12,7 @@ import (
 
 // Names of the registry's ops for custom functions.
 const (
-	OpReport = "report" // a [Report], answered with an empty object
+	OpReport = "report" // a [Report], answered with a [FunctionLevel]
 	OpEvents = "events" // an [EventQuery], answered with an [EventPage]
 	OpSend   = "send"   // a [Send], answered with the reply of its target
 )
@@ -61,7 +61,7 @@ const HostedReplica = "hosted"
 
 // Report is the heartbeat of one replica.
 type Report struct {
-	Replica  string   `json:"replica"` // random id of the process
+	Replica  string   `json:"replica"` // see [ReplicaID]
 	Version  string   `json:"version"`
 	Problems []string `json:"problems,omitempty"`
 	// New means that the replica has not seen the function's bucket yet. Only then does the registry
@@ -93,6 +93,8 @@ type EventQuery struct {
 	// TimersAfter requests a [TimerPage] of the sender's own timers after this revision, instead of
 	// events. It is not an op of its own, because released users and accounts could not send that.
 	TimersAfter *uint64 `json:"timers_after,omitempty"`
+	// Level requests the sender's [FunctionLevel] instead of events. It is no op for the same reason.
+	Level bool `json:"level,omitzero"`
 }
 
 // EventPage holds consecutive events.
@@ -104,6 +106,8 @@ type EventPage struct {
 	Gap bool `json:"gap"`
 	// Timers is the only field that is set in the reply to [EventQuery.TimersAfter].
 	Timers TimerPage `json:"timers,omitzero"`
+	// FunctionLevel is likewise the reply to [EventQuery.Level].
+	FunctionLevel
 }
 
 // Event is one change of a record.

@@ -30,6 +30,7 @@ type Answer struct {
 	Node        string    `json:"node"`
 	Unreachable bool      `json:"unreachable,omitzero"`
 	Since       time.Time `json:"since,omitzero"` // see [wire.FunctionNode]
+	Level       int       `json:"level,omitzero"` // the highest that the node supports; 0 before version 5
 
 	Functions map[string]NodeState   `json:"functions,omitempty"`
 	Lines     []wire.FunctionLogLine `json:"lines,omitempty"`

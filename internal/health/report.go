@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"muster/internal/release"
 )
 
 // ReplicaKey is the NATS micro service metadata key that holds a replica's id.
@@ -26,6 +28,8 @@ type Report struct {
 	// InUse lists the buckets that are known to hold records, among those of the optional functions
 	// that this replica does not serve.
 	InUse []string `json:"in_use,omitempty"`
+
+	Level release.State `json:"level,omitzero"` // the cluster's, as the replica knows it
 
 	Disk *Disk `json:"disk,omitzero"` // nil unless the replica is a node of `muster server`
 }

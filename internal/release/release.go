@@ -1,12 +1,13 @@
-// Package release detects replicas that run an older Muster release, from the metadata of their
-// NATS micro services. Older replicas reject or drop newer fields, so operators are warned while
-// releases are mixed. Start with [Older].
+// Package release keeps new features from meeting replicas of older releases, which reject or drop newer
+// fields. [Older] recognizes such a replica by the metadata of its NATS micro service, and a [Gate] refuses
+// a feature until the cluster has reached its level.
 package release
 
 import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -16,16 +17,26 @@ const (
 	Key = "release"
 	// Current is this release's format version. When requests or records gain fields that released
 	// replicas reject or drop, increase Current and add its previous value to the map named older.
-	// Version 4 is released, as commit c9e60e17, so the next such field needs version 5.
-	Current = "4"
+	// It is also the highest level that this release supports.
+	Current = 5
 )
 
-// older maps the Key values of format versions 1 to 3 to display names, which include the git
+// older maps the Key values of format versions 1 to 4 to display names, which include the git
 // commit of each release.
 var older = map[string]string{
 	"":  "the first release (81a68dc)",
 	"2": "the second release (a13c4cc)",
 	"3": "the third release (acf60c8)",
+	"4": "the fourth release (c9e60e17)",
+}
+
+// Of returns the format version that a replica's metadata indicates.
+func Of(metadata map[string]string) int {
+	version, err := strconv.Atoi(metadata[Key])
+	if err != nil {
+		return 1
+	}
+	return version
 }
 
 // Older returns the display name of the release that a replica's metadata indicates, if that

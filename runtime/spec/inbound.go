@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"muster/internal/release"
 	"muster/runtime/payload"
 	"muster/wire"
 )
@@ -88,6 +89,9 @@ type Inbound struct {
 	trace     string        // W3C traceparent, or ""; set by Parse
 	api       int           // API version; set by Parse
 	Timeout   time.Duration // set by Parse
+
+	// Level decides which ops and fields the request may use. If it is nil, those that name a level are refused.
+	Level *release.Gate
 }
 
 // Parse validates the headers, the subject and the size of the body of a request to op, and fills in

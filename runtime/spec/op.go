@@ -9,6 +9,7 @@ import (
 
 	"github.com/invopop/jsonschema"
 
+	"muster/internal/release"
 	"muster/runtime/payload"
 	"muster/runtime/store"
 	"muster/wire"
@@ -27,6 +28,10 @@ type Op struct {
 	Codes       []wire.Code // error codes that it can return, in addition to commonCodes
 	Added       bool        // NATS users created by older releases lack permission for the op; see [Function.Added]
 	Command     Command     // customizes the op's CLI command
+
+	// Level, if not zero, is the cluster level below which the op is refused. A field of the request names its
+	// own level with a struct tag, such as `muster_level:"5"`, and is refused only if it is set.
+	Level int
 
 	// Private means that operators and readers may not call the op, so it has no command. Only users
 	// whose own permissions name its subject may.
@@ -122,8 +127,12 @@ func NewHotOp[In, Reply any](o Op, handle func(ctx context.Context, r *Request[I
 // is described at decodeRequest.
 func withHandler[In, Reply any](o Op, bodyCache *Recent[In], handle func(context.Context, *Request[In], func(any, error))) Op {
 	o.request, o.reply = reflect.TypeFor[In](), reflect.TypeFor[Reply]()
+	highestLevel := max(o.Level, release.HighestField(o.request))
 	o.handle = func(ctx context.Context, in *Inbound, respond func(any, error)) {
 		r, err := decodeRequest(&o, in, bodyCache)
+		if err == nil && highestLevel > in.Level.State().Level {
+			err = o.requireLevels(in.Level, reflect.ValueOf(&r.Body))
+		}
 		if err != nil {
 			respond(nil, err)
 			return
@@ -131,6 +140,14 @@ func withHandler[In, Reply any](o Op, bodyCache *Recent[In], handle func(context
 		handle(ctx, r, respond)
 	}
 	return o
+}
+
+// requireLevels returns an error if the op, or a field that body sets, is above the cluster's level.
+func (o *Op) requireLevels(gate *release.Gate, body reflect.Value) error {
+	if err := gate.Require(o.Level, "the op "+o.Name); err != nil {
+		return err
+	}
+	return gate.RequireFields(body)
 }
 
 // decodeRequest converts in, which [Inbound.Parse] has accepted, into a handler's Request.

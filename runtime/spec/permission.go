@@ -74,6 +74,7 @@ func isOptionalPublish(subject string) bool {
 	return wire.IsHeartbeatSubject(subject) || // Without heartbeats, replicas compete for writes and are slower.
 		wire.IsDiscovery(subject) || // Replicas of older releases go undetected.
 		subject == wire.APIMessageGet(wire.StreamEvents) || // Replicas cannot read a bucket's last event, and use the stream info alone.
+		subject == readLevel || // Features that name a level are refused.
 		subject == wire.APIInfo || // The account's storage limit is unknown.
 		// Replicas cannot count the pending triggers of newer functions, and take those of custom
 		// functions to be unroutable.
@@ -156,6 +157,7 @@ func (g *grants) addFunction(fn *Function) {
 		// machines.
 		if len(fn.Instance) == 0 {
 			g.allowResponses = true
+			g.publish(readLevel)
 		} else {
 			g.publish(wire.Inbox(wire.Functions)+".>", wire.Inbox(fn.Name)+".>")
 		}
@@ -244,6 +246,9 @@ func (g *grants) addDurable(stream, durable, filter string) {
 		wire.APIConsumerNext(stream, durable), wire.AckSubjects(stream, durable),
 	)
 }
+
+// readLevel lets a replica read the cluster's level.
+var readLevel = wire.APIMessageGet(wire.BucketStream(wire.BucketFunctions))
 
 // anyTriggerConsumerInfo lets a replica find out which custom functions consume triggers.
 var anyTriggerConsumerInfo = wire.APIConsumerInfo(wire.StreamTriggers, "*")

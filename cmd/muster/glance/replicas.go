@@ -33,6 +33,8 @@ type functionReplicas struct {
 	versions map[string]int  // number of replicas by version
 	older    map[string]int  // number of replicas of older releases, by release name
 	ids      map[string]bool // IDs of the replicas that serve a health report
+
+	olderMetadata []map[string]string // of each replica of an older release
 }
 
 const (
@@ -86,12 +88,13 @@ func (s *survey) replicas() (spec.Summary, error) {
 			sum.Findings = append(sum.Findings, f)
 		}
 	}
+	sum.Findings = append(sum.Findings, s.levelFindings()...)
 	return sum, s.pingErr
 }
 
-// ping pings all replicas of replicas.function, and records their replies in the maps of replicas.
+// ping pings all replicas of replicas.function, and records their replies in replicas.
 // It is not an error if none replies.
-func (p *Poller) ping(ctx context.Context, replicas functionReplicas) error {
+func (p *Poller) ping(ctx context.Context, replicas *functionReplicas) error {
 	sub, err := p.nc.SubscribeSync(p.nc.NewInbox())
 	if err == nil {
 		defer sub.Unsubscribe() //nolint:errcheck // fails only if the connection, and so the subscription, is closed
@@ -105,6 +108,7 @@ func (p *Poller) ping(ctx context.Context, replicas functionReplicas) error {
 			replicas.versions[replica.Version]++
 			if name := release.Older(replica.Metadata); name != "" {
 				replicas.older[name]++
+				replicas.olderMetadata = append(replicas.olderMetadata, replica.Metadata)
 			}
 			// A process serves health reports only if one of its functions accepts triggers.
 			if id := replica.Metadata[health.ReplicaKey]; wire.ValidName(id) && slices.Contains(wire.Triggerable(), replicas.function) {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"muster/internal/health"
+	"muster/internal/release"
 	"muster/runtime/ask"
 	"muster/wire"
 )
@@ -23,6 +24,8 @@ type survey struct {
 	functions []functionReplicas // the ping replies for each function
 	pingErr   error
 	reports   []replicaReport // sorted by replica ID
+
+	storedLevel release.State // zero unless all replicas are older, and the NATS user may read the level
 
 	// deadInfo describes the dead-letter stream, the only stream that NATS users with Muster's
 	// "operator" or "reader" role may inspect directly. If no replica sends a report, the summary
@@ -56,7 +59,7 @@ func (p *Poller) takeSurvey(ctx context.Context) *survey {
 	for i, name := range p.functionNames {
 		s.functions[i] = functionReplicas{function: name, optional: p.optional[name], versions: map[string]int{}, older: map[string]int{}, ids: map[string]bool{}}
 		pings.Go(func() error {
-			err := p.attempt(ctx, wire.Ping(name), func(ctx context.Context) error { return p.ping(ctx, s.functions[i]) })
+			err := p.attempt(ctx, wire.Ping(name), func(ctx context.Context) error { return p.ping(ctx, &s.functions[i]) })
 			if p.optional[name] && errors.Is(err, errNotPermitted) { // the NATS user predates the function
 				s.functions[i].denied = true
 				return nil
@@ -65,6 +68,10 @@ func (p *Poller) takeSurvey(ctx context.Context) *survey {
 		})
 	}
 	s.pingErr = pings.Wait()
+
+	if s.hasOnlyOlder() {
+		requests.Go(func() { s.storedLevel = p.fetchLevel(ctx) })
+	}
 
 	ids := map[string]bool{}
 	for _, fn := range s.functions {

@@ -127,6 +127,9 @@ func startProcess(ctx context.Context, options runtime.Options, c processConfig,
 	}
 	for _, fn := range p.fns {
 		s, err := bus.Serve(ctx, fn, reg)
+		if err != nil && p.outdated() != nil {
+			return nil, p.stop() // which returns the same error, with its exit code
+		}
 		if err != nil {
 			return nil, errors.Join(err, p.stop())
 		}
@@ -185,7 +188,7 @@ func (p *process) waitLoaded(ctx context.Context) {
 }
 
 // stop waits for the ingress and then the functions to finish their accepted requests. It then closes
-// the NATS connection and the HTTP server.
+// the NATS connection and the HTTP server. It fails if the binary is below the cluster's level.
 func (p *process) stop() error {
 	defer p.flushSpans()
 	ctx, cancel := context.WithTimeout(context.Background(), StopWithin-time.Second)
@@ -205,7 +208,7 @@ func (p *process) stop() error {
 	awaitHosted(5 * time.Second) // their requests may need the registry; after that, only their fetches run
 	err = errors.Join(err, p.bus.Stop(ctx, p.running...))
 	awaitHosted(StopWithin)
-	return errors.Join(err, p.bus.Close(ctx), p.http.Close())
+	return errors.Join(p.outdated(), err, p.bus.Close(ctx), p.http.Close())
 }
 
 // Command is the command `muster serve`.
@@ -289,6 +292,7 @@ func (c Command) Run(ctx context.Context, std cli.Streams) error {
 	case err != nil:
 		return err
 	}
+	ctx = p.untilOutdated(ctx)
 	if err := p.startIngress(ingress.Config{Address: string(c.Ingress), Key: config.key, Dial: c.user(c.IngressContext).DialToAsk}, std.Out); err != nil {
 		return errors.Join(err, p.stop())
 	}

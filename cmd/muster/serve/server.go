@@ -20,10 +20,11 @@ import (
 	"muster/runtime"
 )
 
-// Server holds the commands `muster server` and `muster server keygen`.
+// Server holds the command `muster server` and its subcommands.
 type Server struct {
-	Run    serverRun `cmd:"" default:"withargs" hidden:"" help:"Run one node (the default for muster server)."`
-	Keygen keygen    `cmd:"" help:"Print a new secret for the nodes of a cluster."`
+	Run    serverRun    `cmd:"" default:"withargs" hidden:"" help:"Run one node (the default for muster server)."`
+	Keygen keygen       `cmd:"" help:"Print a new secret for the nodes of a cluster."`
+	Level  levelCommand `cmd:"" help:"Show the cluster's level, or hold it back during an upgrade."`
 }
 
 type keygen struct{}
@@ -181,6 +182,7 @@ func (c serverRun) serve(ctx context.Context, n *node.Node, dns *zone.Server, ce
 	} else if err != nil {
 		return err
 	}
+	ctx = p.untilOutdated(ctx)
 	if err := p.startIngress(ingress.Config{Address: string(c.Ingress), TLS: c.chooseTLS(certificate, n.TLS()), Key: n.Key(), Users: n}, out); err != nil {
 		return errors.Join(err, p.stop())
 	}

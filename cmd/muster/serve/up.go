@@ -92,6 +92,7 @@ func (c Up) Run(ctx context.Context, std cli.Streams) error {
 	if err != nil {
 		return err
 	}
+	ctx = p.untilOutdated(ctx)
 	if err := p.waitReady(ctx, func(string) {}); err != nil {
 		return errors.Join(err, p.stop())
 	}

@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -80,6 +81,9 @@ func (r *Replica) Close() error {
 
 // Serve returns once the replica takes requests. Call [Replica.Run] next.
 func (r *Replica) Serve(ctx context.Context) (err error) {
+	var loading sync.WaitGroup
+	loading.Go(func() { r.loadLevel(ctx) })
+
 	if r.isHosted {
 		r.readable.result.Store(&core.DecodeError{})
 		seeding, cancel := context.WithTimeout(ctx, firstCheckWithin)
@@ -90,6 +94,8 @@ func (r *Replica) Serve(ctx context.Context) (err error) {
 	} else {
 		r.checkOnce(ctx, firstCheckWithin)
 	}
+
+	loading.Wait()
 	r.service, err = r.bus.Serve(context.WithoutCancel(ctx), r.function, r.Metrics)
 	return err
 }

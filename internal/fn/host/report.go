@@ -65,7 +65,7 @@ type reporter struct {
 }
 
 func newReporter(h *host, f spec.Function) *reporter {
-	r := &reporter{host: h, function: f, id: nuid.Next()}
+	r := &reporter{host: h, function: f, id: custom.ReplicaID(nuid.Next())}
 	if h.isHosted {
 		r.id = custom.HostedReplica
 	}
@@ -138,8 +138,15 @@ func (r *reporter) send(ctx context.Context, report custom.Report) {
 		report.Problems[i] = strings.ToValidUTF8(text[:min(len(text), custom.MaxText)], "")
 	}
 	r.latest.Store(&report)
+
+	var reply custom.FunctionLevel
+	reportErr := r.askRegistry(ctx, custom.ReportSubject(r.def.Name), report, &reply)
+	if reportErr == nil {
+		r.noteLevel(reply.Level)
+	}
+
 	var failure *wire.Error
-	if err := cmp.Or(createErr, r.askRegistry(ctx, custom.ReportSubject(r.def.Name), report, nil)); err != nil {
+	if err := cmp.Or(createErr, reportErr); err != nil {
 		failure = wire.AsError(err)
 	} else if isNew {
 		r.bus.Account().Poll() // find the new streams without waiting for the next poll

@@ -11,10 +11,12 @@
 package backup
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/release"
 	"muster/internal/server/audit"
 	"muster/internal/server/pki"
 	"muster/internal/server/users"
@@ -23,10 +25,32 @@ import (
 // The format changes if an older release could not restore the file. A backup keeps the first one until
 // the cluster seals its secrets, so that a backup from the middle of an upgrade suits both releases.
 // If sealing begins during the backup, a second header follows the streams. An older release rejects that.
+//
+// Above [release.Ungated], the format is the cluster's level, and includes all of formatSealed.
 const (
 	formatClear  = 1
 	formatSealed = 2 // adds sealed values and the audit
 )
+
+// formatOf returns the oldest format for a cluster's backup.
+func formatOf(level int, isSealed bool) int {
+	switch {
+	case level > release.Ungated:
+		return level
+	case isSealed:
+		return formatSealed
+	}
+	return formatClear
+}
+
+// checkFormat returns an error unless this release can restore a format.
+func checkFormat(format int) error {
+	isLevel := format > release.Ungated && format <= release.Current
+	if format == formatClear || format == formatSealed || isLevel {
+		return nil
+	}
+	return fmt.Errorf("the backup has format %d, and this release reads only formats up to %d; use a newer muster", format, release.Current)
+}
 
 // record is one line of a backup. It has one of the fields up to End.
 type record struct {

@@ -92,14 +92,12 @@ func newReader(data io.Reader) (reader, Header, error) {
 	})
 	r := reader{bufio.NewScanner(in), sha256.New(), func() { in.CloseWithError(nil); unzip.Wait() }}
 	r.lines.Buffer(make([]byte, 4*readAhead), maxLine)
-	switch first, err := r.next(); {
-	case err != nil || first.Header == nil || first.Header.ID == "":
+
+	first, err := r.next()
+	if err != nil || first.Header == nil || first.Header.ID == "" {
 		return r, Header{}, errNotBackup
-	case first.Header.Version != formatClear && first.Header.Version != formatSealed:
-		return r, Header{}, fmt.Errorf("the backup has format %d, and this release reads only formats up to %d; use a newer muster", first.Header.Version, formatSealed)
-	default:
-		return r, *first.Header, nil
 	}
+	return r, *first.Header, checkFormat(first.Header.Version)
 }
 
 // IsBackup reports whether data begins like a backup.
@@ -149,7 +147,10 @@ func Open(data io.ReadSeeker) (*File, error) {
 		switch rec, err := r.next(); {
 		case err != nil:
 			return nil, damaged(err)
-		case stream == nil && rec.Header != nil && rec.Header.ID == f.ID && rec.Header.Version <= formatSealed:
+		case stream == nil && rec.Header != nil && rec.Header.ID == f.ID:
+			if err := checkFormat(rec.Header.Version); err != nil {
+				return nil, err
+			}
 			f.Version = max(f.Version, rec.Header.Version)
 		case stream == nil && rec.User != nil:
 			f.Users = append(f.Users, *rec.User)

@@ -21,7 +21,7 @@ var errEdited = errors.New("the backup was changed after it was written, so noth
 // Unlock checks the backup against the secret of the new cluster, and against that of the old one if
 // old is not nil. With dropUsers, neither needs to be the backup's. Call it before [File.Restore].
 func (f *File) Unlock(secret pki.Secret, old *pki.Secret, dropUsers bool) error {
-	if f.Version == formatSealed && f.Pin != "" && f.mac == nil {
+	if f.Version >= formatSealed && f.Pin != "" && f.mac == nil {
 		return errEdited
 	}
 	f.key = seal.NewKey(secret)

@@ -23,6 +23,7 @@ import (
 	"muster/internal/flow"
 	"muster/internal/seal"
 	"muster/internal/server/audit"
+	"muster/internal/server/level"
 	"muster/internal/server/users"
 	"muster/runtime/server"
 	"muster/wire"
@@ -51,10 +52,11 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, cluster Cluster) (
 	}
 	header := Header{formatClear, rand.Text(), time.Now().UTC(), cluster.Directory.Pin}
 	maySeal := header.Pin == "" || cluster.Sign != nil // a node's backup in formatSealed always has a MAC
-	if isSealed, err := hasMarker(ctx, nc, streams); err != nil {
+	if maySeal {
+		header.Version, err = currentFormat(ctx, nc, streams)
+	}
+	if err != nil {
 		return Summary{}, err
-	} else if isSealed && maySeal {
-		header.Version = formatSealed
 	}
 	compressor, _ := gzip.NewWriterLevel(out, gzip.BestSpeed) // the level is valid
 	digest := sha256.New()
@@ -70,11 +72,11 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, cluster Cluster) (
 			return Summary{}, fmt.Errorf("back up stream %s: %w", s.Config.Name, err)
 		}
 	}
-	if w.isSealed && maySeal && header.Version != formatSealed {
-		header.Version = formatSealed
+	if format := formatOf(w.level, w.isSealed); maySeal && format > header.Version {
+		header.Version = format
 		w.emit(record{Header: &header})
 	}
-	if cluster.ReadAudit != nil && header.Version == formatSealed {
+	if cluster.ReadAudit != nil && header.Version >= formatSealed {
 		if err := audit.Merge(audit.OwnSources(), audit.Filter{}, cluster.ReadAudit, w.copyAudit); err != nil {
 			return Summary{}, fmt.Errorf("back up the audit: %w", err)
 		}
@@ -87,6 +89,19 @@ func Write(ctx context.Context, out io.Writer, nc *nats.Conn, cluster Cluster) (
 	}
 	w.emit(end)
 	return w.Summary, errors.Join(w.err, compressor.Close())
+}
+
+// currentFormat returns the format that the cluster needs at the start of the backup.
+func currentFormat(ctx context.Context, nc *nats.Conn, streams []*jetstream.StreamInfo) (int, error) {
+	isSealed, err := hasMarker(ctx, nc, streams)
+	if err != nil {
+		return 0, err
+	}
+
+	ctx, cancel := flow.WithSilence(ctx, nc, requestTimeout)
+	defer cancel()
+	stored, err := level.Read(ctx, nc)
+	return formatOf(stored.Level, isSealed), err
 }
 
 // hasMarker reports whether the cluster seals its secrets.
@@ -110,7 +125,8 @@ func (w *writer) copyAudit(source string, e audit.Entry) error {
 
 // copyFirst lists the streams whose messages refer to the contents of other streams, or are about
 // to change them. Streams are copied one after another, so whatever they refer to is then in the
-// backup too. The events streams come last; see copyStream.
+// backup too. The events streams come last; see copyStream. So does the level, which is then at least
+// that of the data.
 var copyFirst = []string{
 	wire.StreamTriggers, wire.BucketStream(wire.BucketApps), wire.BucketStream(wire.BucketRollouts), wire.BucketStream(wire.BucketRacks),
 	wire.BucketStream(wire.BucketWanted), wire.BucketStream(wire.BucketDeployments), // they refer to files and secrets
@@ -147,7 +163,7 @@ func listStreams(ctx context.Context, js jetstream.JetStream) (all []*jetstream.
 			return i
 		} else if strings.HasPrefix(s.Config.Name, custom.SourceStream("")) { // its messages become triggers
 			return -1
-		} else if custom.IsEventStream(s.Config.Name) {
+		} else if custom.IsEventStream(s.Config.Name) || s.Config.Name == level.Stream {
 			return len(copyFirst) + 1
 		}
 		return len(copyFirst)
@@ -160,6 +176,7 @@ type writer struct {
 	Summary
 	js       jetstream.JetStream
 	isSealed bool // the backup holds [seal.Marker]
+	level    int  // the cluster level that it holds
 	encoder  *json.Encoder
 	err      error             // the first error of encoder
 	copied   map[string]uint64 // the last sequence of each stream that has been copied
@@ -183,6 +200,13 @@ func (w *writer) copyStream(ctx context.Context, atStart *jetstream.StreamInfo) 
 	visit := func(m *message, header nats.Header) error {
 		last = max(last, m.Seq)
 		w.isSealed = w.isSealed || m.Subject == secretsPrefix+seal.Marker
+		if m.Subject == level.Subject {
+			stored, err := level.Decode(m.Data)
+			if err != nil {
+				return err
+			}
+			w.level = stored.Level
+		}
 		if source, seq := sourceOf(header); custom.IsEventStream(name) && m.Seq > atStart.State.LastSeq && seq > w.copied[source] {
 			return nil // the event's change was made after its bucket was copied
 		}

@@ -28,6 +28,7 @@ import (
 	"muster/functions/secret"
 	"muster/internal/deployment"
 	"muster/internal/seal"
+	"muster/internal/server/level"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -64,6 +65,18 @@ func withHosting(fns []runtime.Function) []runtime.Function {
 		fns[i].Buckets = append(fns[i].Buckets, runtime.Use{Bucket: spec.Deployments, Writes: true, Index: true})
 	}
 	return fns
+}
+
+// withPings lets the registry ping every built-in function, which it does before it raises the cluster's level.
+func withPings(fn runtime.Function) runtime.Function {
+	if fn.Name != wire.Registry {
+		return fn
+	}
+
+	for _, name := range Names() {
+		fn.Asks = append(fn.Asks, spec.Ask{Function: fn.Name, Subject: wire.Ping(name), Added: true})
+	}
+	return fn
 }
 
 // OnNodes is like [Values] for the nodes of `muster server`, which host functions.
@@ -152,13 +165,20 @@ func newEntry[Deps any](construct func(Deps) runtime.Function, deps func(Process
 // Serving builds the named functions for p, or all functions if names is empty. Duplicate and
 // unknown names are ignored.
 func Serving(p Process, names []string) []runtime.Function {
+	keeping := level.Config{Bus: p.Bus, Log: p.Log, Started: time.Now(), Functions: Names(), Nodes: p.Hosts}
+	keeping.Raises = len(names) == 0 || slices.Contains(names, wire.Registry)
+
 	var fns []runtime.Function
 	for _, f := range table {
 		if len(names) == 0 || slices.Contains(names, f.name) {
 			own := p
 			own.Log = p.Log.With("function", f.name)
-			fns = append(fns, f.build(own))
+			fns = append(fns, withPings(f.build(own)))
 		}
+	}
+
+	if len(fns) > 0 {
+		level.Keep(&fns[0], keeping)
 	}
 	if p.Hosts != nil {
 		return withHosting(fns)
@@ -171,7 +191,7 @@ func Serving(p Process, names []string) []runtime.Function {
 func Values() []runtime.Function {
 	var fns []runtime.Function
 	for _, f := range table {
-		fns = append(fns, f.describe())
+		fns = append(fns, withPings(f.describe()))
 	}
 	return fns
 }

@@ -26,6 +26,7 @@ import (
 	"muster/internal/custom"
 	"muster/internal/deployment"
 	"muster/internal/fn/fetch"
+	"muster/internal/release"
 	"muster/internal/seal"
 	"muster/internal/server/role"
 	"muster/runtime"
@@ -217,7 +218,7 @@ func (h *Host) CheckGrants(function string, g wire.FunctionGrants) error {
 }
 
 func (h *Host) answer(q deployment.Query) deployment.Answer {
-	a := deployment.Answer{Node: h.Name(), Functions: map[string]deployment.NodeState{}}
+	a := deployment.Answer{Node: h.Name(), Level: release.Current, Functions: map[string]deployment.NodeState{}}
 	for _, name := range q.Functions {
 		h.mu.Lock()
 		f := h.functions[name]
