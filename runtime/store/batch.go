@@ -33,12 +33,13 @@ type flight = pacer.Flight[*submission]
 
 // submission is a write whose entries must be stored together.
 type submission struct {
-	entries  []Entry
-	alone    bool      // never combine it with other writes
-	mayBlock bool      // use [Log.Write], which may wait for the bucket to accept writes, instead of [Log.Send]
-	deadline time.Time // the latest deadline of its callers; zero if one of them has none
-	urgent   bool      // it replaces a submission whose turn had come
-	owner    submitter // may be nil
+	entries   []Entry
+	alone     bool      // never combine it with other writes
+	eventless bool      // see [pacer.Write]
+	mayBlock  bool      // use [Log.Write], which may wait for the bucket to accept writes, instead of [Log.Send]
+	deadline  time.Time // the latest deadline of its callers; zero if one of them has none
+	urgent    bool      // it replaces a submission whose turn had come
+	owner     submitter // may be nil
 	// callback receives the revision of the last entry, or an error. It runs on a shared goroutine
 	// and must not block.
 	callback func(revision uint64, err error)
@@ -71,7 +72,7 @@ func (b *batcher) submit(sub *submission) {
 	if !sub.deadline.IsZero() {
 		maxWait = max(sub.deadline.Sub(now)/2, minQueueWait)
 	}
-	w := pacer.Write[*submission]{Item: sub, Entries: len(sub.entries), Alone: sub.alone, Urgent: sub.urgent, Queued: now, Expires: now.Add(maxWait)}
+	w := pacer.Write[*submission]{Item: sub, Entries: len(sub.entries), Alone: sub.alone, Eventless: sub.eventless, Urgent: sub.urgent, Queued: now, Expires: now.Add(maxWait)}
 	for _, e := range sub.entries {
 		w.Bytes += len(e.Value)
 	}

@@ -265,7 +265,7 @@ func (s *Store[D]) handleConflict(key string, p pendingWrite[D], found uint64) (
 			if !needsLookup(w) {
 				return
 			}
-			if recorded, ok, err := s.Recall(w.origin); ok || err != nil {
+			if recorded, ok, err := s.recall(w); ok || err != nil {
 				w.finish(recorded, err)
 			}
 		})

@@ -63,7 +63,7 @@ func (s *Store[D]) idempotencyEntries(group []*waiter[D], encoded []byte) []Entr
 		if s.inlines(w.origin, n, encoded) {
 			rec.Record = encoded
 		}
-		entries = append(entries, s.idempotencyEntry(w.origin, rec))
+		entries = append(entries, s.idempotencyEntry(w, rec))
 	}
 	return entries
 }
@@ -74,9 +74,9 @@ func (w *waiter[D]) needsIdempotencyRecord() bool {
 	return w.origin.MemoKey != "" && w.duplicateOf == nil && w.rejection == nil
 }
 
-func (s *Store[D]) idempotencyEntry(o Origin, rec idempotencyRecord) Entry {
-	e := Entry{Key: o.MemoKey, Value: rec.encode(), TTL: s.cfg.MemoTTL}
-	if o.Trigger || o.Lasting {
+func (s *Store[D]) idempotencyEntry(w *waiter[D], rec idempotencyRecord) Entry {
+	e := Entry{Key: w.origin.MemoKey, Value: rec.encode(), Follows: w.rejectedAt, TTL: s.cfg.MemoTTL}
+	if w.origin.Trigger || w.origin.Lasting {
 		e.TTL = TriggerIdempotencyTTL
 	}
 	return e
@@ -113,7 +113,7 @@ func (s *Store[D]) storeUnchangedOutcome(w *waiter[D], unchanged Result[D], enco
 	if unchanged.Revision != 0 && s.inlines(w.origin, 1, encoded) {
 		rec.Record = encoded
 	}
-	entry := s.idempotencyEntry(w.origin, rec)
+	entry := s.idempotencyEntry(w, rec)
 	_, err := withRetries(context.Background(), s.log, func(context.Context) (uint64, error) {
 		// It is sent alone, because a repeated request conflicts and would fail a batch.
 		return s.batcher.write(&submission{entries: []Entry{entry}, alone: true})
@@ -131,6 +131,11 @@ func (s *Store[D]) storeUnchangedOutcome(w *waiter[D], unchanged Result[D], enco
 // finishRejected finishes a waiter whose change was rejected. If an earlier attempt of the same
 // request succeeded, the waiter receives that outcome instead of the rejection.
 func (s *Store[D]) finishRejected(w *waiter[D]) {
+	if w.origin.Final && w.origin.MemoKey != "" && !wire.AsError(w.rejection).Retryable() {
+		w.finish(s.storeRejection(w))
+		return
+	}
+
 	first, found, err := s.Recall(w.origin)
 	if !found && err == nil {
 		err = w.rejection
@@ -143,6 +148,13 @@ func (s *Store[D]) finishRejected(w *waiter[D]) {
 // A handler that also modifies other keys must therefore call Recall first and stop if found is
 // true, or a retry would overwrite changes made to those keys since the first attempt.
 func (s *Store[D]) Recall(origin Origin) (first Result[D], found bool, err error) {
+	return s.recall(&waiter[D]{origin: origin})
+}
+
+// recall is [Store.Recall] for a queued change.
+func (s *Store[D]) recall(w *waiter[D]) (first Result[D], found bool, err error) {
+	origin := w.origin
+	w.rejectedAt = 0
 	if origin.MemoKey == "" {
 		return first, false, nil
 	}
@@ -156,7 +168,13 @@ func (s *Store[D]) Recall(origin Origin) (first Result[D], found bool, err error
 		return first, false, wire.Errorf(wire.CorruptRecord, "the idempotency record of this request cannot be decoded").Because(err).
 			With("bucket", s.log.Bucket()).With("key", origin.MemoKey).With("revision", rev.Revision)
 	}
-	if rec.Digest != origin.Digest {
+	switch {
+	case rec.Digest == rejectedDigest && origin.Final:
+		return first, false, rec.rejection()
+	case rec.Digest == rejectedDigest: // an operator has replayed the request, so it may succeed now
+		w.rejectedAt = rev.Revision
+		return first, false, nil
+	case rec.Digest != origin.Digest:
 		return first, false, errRequestIDReused()
 	}
 	r := Result[D]{Revision: rec.Revision, Changed: rec.Changed, Time: rev.Time, Note: rec.Note}

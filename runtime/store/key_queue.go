@@ -18,6 +18,7 @@ type keyQueue[D any] struct {
 	waiting []*waiter[D]
 
 	// The fields below need no lock, because only one group is committed at a time.
+	slice            timeSlice[D]
 	conflicts        int       // number of consecutive conflicts
 	conflictRevision uint64    // the dependency argument of the last recordConflict
 	conflictSince    time.Time // first of the consecutive conflicts during which no other write completed
@@ -33,6 +34,7 @@ func (s *Store[D]) enqueue(key string, w *waiter[D]) {
 	}
 	q.mu.Lock()
 	s.mu.Unlock()
+	w.slice = &q.slice
 	q.waiting = append(q.waiting, w)
 	q.mu.Unlock()
 	if !running {
@@ -59,6 +61,7 @@ func (s *Store[D]) commitNext(key string, q *keyQueue[D]) {
 // after a conflict. If there are any, the next commit starts after a random backoff; otherwise it
 // starts immediately.
 func (s *Store[D]) continueQueue(key string, q *keyQueue[D], retry []*waiter[D]) {
+	q.endSlice()
 	if len(retry) == 0 {
 		q.conflicts, q.conflictSince = 0, time.Time{}
 		s.commitNext(key, q)

@@ -24,11 +24,11 @@ type pendingWrite[D any] struct {
 func (s *Store[D]) prepare(base *cachedDoc[D], group []*waiter[D]) pendingWrite[D] {
 	p := pendingWrite[D]{base: base, group: make([]*waiter[D], 0, len(group))}
 	for _, w := range group {
-		if w.checkActive() {
+		if w.stage.Load() != stageQueued && w.checkActive() { // a queued one was cut from the group
 			p.group = append(p.group, w)
 		}
 	}
-	p.doc, p.changed = s.applyChanges(base, p.group)
+	p.doc, p.group, p.changed = s.applyChanges(base, p.group)
 	for _, w := range p.group {
 		if w.decide != nil && w.modifiesDoc() {
 			p.removed, p.with = w.decision.Removed, append(p.with, w.decision.With...)
@@ -90,12 +90,18 @@ func (p pendingWrite[D]) newestDependency() uint64 {
 
 // applyChanges applies the group's changes in order to a copy of base. If several waiters have the
 // same request id, only the first is applied. A later one is marked as a duplicate, or rejected if
-// its body differs.
-func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, changed bool) {
+// its body differs. applied is the part of the group that fitted its time slice.
+func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, applied []*waiter[D], changed bool) {
+	mayCut := s.codec.Isolated && len(group) > 1 && group[0].slice.begin()
 	doc = s.codec.Clone(base.doc)
 	changedAt := base.changed
 	var byRequest map[string]*waiter[D] // first waiter for each idempotency key
-	for _, w := range group {
+	for i, w := range group {
+		if mayCut && i > 0 && time.Since(w.slice.began) > groupTime {
+			w.slice.cut(group[i:])
+			return doc, group[:i], changed
+		}
+
 		w.changed, w.rejection, w.duplicateOf = false, w.panicErr, nil // clear the outcome of any earlier attempt
 		if w.panicErr != nil {
 			continue
@@ -125,7 +131,7 @@ func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, 
 			}
 		}
 	}
-	return doc, changed
+	return doc, group, changed
 }
 
 // markSent marks the changes in p as in flight. A caller that times out from now on gets an error

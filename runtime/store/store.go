@@ -55,7 +55,7 @@ type Codec[D any] struct {
 	Alone bool
 
 	// Isolated runs each key's changes on a goroutine of their own, so that a slow change does not
-	// delay other keys. Set it for changes that users have written.
+	// delay other keys, and bounds the time that a group spends in them. Set it for changes that users have written.
 	Isolated bool
 
 	// NoteOnly means that a repeated request needs only [Origin.Note]. Idempotency records then hold
@@ -80,6 +80,7 @@ type Origin struct {
 	Trace     string // W3C traceparent
 	Trigger   bool   // the request is a trigger, so its idempotency record lasts [TriggerIdempotencyTTL]
 	Lasting   bool   // the idempotency record lasts as long, although the request is no trigger
+	Final     bool   // a rejection is remembered like a success, unless it is retryable
 	Hops      int    // see [wire.HeaderHops]
 
 	// Note, if not nil, points to a variable in which the change function stores additional result
@@ -234,6 +235,16 @@ func (s *Store[D]) UpdateAlone(ctx context.Context, key string, origin Origin, d
 // group write the same other key, the last one wins.
 func (s *Store[D]) DecideThen(ctx context.Context, key string, origin Origin, decide func(doc D, at Position) (Decision, error), callback func(Result[D], error)) {
 	s.submit(key, &waiter[D]{ctx: ctx, origin: origin, decide: decide, callback: callback})
+}
+
+// Write stores keys that hold no document, like [Log.Write]. It makes one attempt, which waits for its turn
+// among the store's other writes and may share their batch.
+func (s *Store[D]) Write(ctx context.Context, entries []Entry) (uint64, error) {
+	if !Awaited(ctx) {
+		return 0, errExpired()
+	}
+	deadline, _ := ctx.Deadline()
+	return s.batcher.write(&submission{entries: entries, deadline: deadline, eventless: true})
 }
 
 // submit queues w, a pending change, and arranges for w.abandon to fail it with a timeout error

@@ -46,6 +46,9 @@ type waiter[D any] struct {
 	rejection   error      // why the change was rejected in the current attempt; usually the error from change or decide
 	duplicateOf *waiter[D] // earlier waiter in the group with the same request id and body
 
+	rejectedAt uint64        // revision of an idempotency record with a rejection, which this request may replace
+	slice      *timeSlice[D] // of its key's queue
+
 	panicErr error // set if the change panicked; it is then not called again
 }
 

@@ -9,7 +9,7 @@
 //   - It combines writes to different keys where that is cheaper for the servers.
 //
 // A write with several entries always needs a batch. On a single server a batch takes about 2 ms
-// whatever its size, so such writes are always combined, and writes with one entry never are. On a
+// whatever its size, so such writes are always combined, and a lone record never is. On a
 // replicated bucket a batch shares one replication round and one fsync per server, so all writes are
 // combined. One conflict fails the whole batch, so batches shrink as conflicts become frequent.
 package pacer
@@ -49,13 +49,14 @@ const (
 
 // Write is one atomic write, of one or more entries (keys).
 type Write[T any] struct {
-	Item    T // the caller's own representation of the write
-	Entries int
-	Bytes   int
-	Alone   bool      // never combine it with other writes
-	Urgent  bool      // it replaces a write whose turn had come, so it is sent next, and alone
-	Queued  time.Time // when it was added
-	Expires time.Time // when to give up if it has not been sent
+	Item      T // the caller's own representation of the write
+	Entries   int
+	Bytes     int
+	Alone     bool      // never combine it with other writes
+	Eventless bool      // it produces no event, so a batch saves syncs even on a single server
+	Urgent    bool      // it replaces a write whose turn had come, so it is sent next, and alone
+	Queued    time.Time // when it was added
+	Expires   time.Time // when to give up if it has not been sent
 }
 
 // Flight is a group of writes that are sent together.
@@ -103,7 +104,7 @@ func (q *Queue[T]) Add(w Write[T]) (throttled bool) {
 	switch {
 	case w.Urgent:
 		q.single = slices.Insert(q.single, 0, w)
-	case (q.Replicated || w.Entries > 1) && !w.Alone:
+	case (q.Replicated || w.Entries > 1 || w.Eventless) && !w.Alone:
 		q.combined = append(q.combined, w)
 	default:
 		q.single = append(q.single, w)
@@ -172,6 +173,9 @@ func (q *Queue[T]) Done(f Flight[T], outcome Outcome, now time.Time) {
 	}
 	switch outcome {
 	case Stored:
+		if f.local { // it may have waited for another batch, which takes about as long at any size
+			took = q.window.withoutOtherBatch(f.load, took)
+		}
 		q.window.observe(f.load, took)
 		q.lastStored = now
 		q.conflictRate *= max(1-float64(n)/conflictMemory, 0)

@@ -43,5 +43,14 @@ func (w *window) observe(load int, took time.Duration) {
 	}
 }
 
+// withoutOtherBatch returns the duration of a batch on a single server, less the fixed cost of the batch
+// before it. On a slow disk that cost exceeds maxServerWait, and smaller batches would not reduce it.
+func (w *window) withoutOtherBatch(load int, took time.Duration) time.Duration {
+	if load <= minWindow {
+		return took
+	}
+	return max(took-w.unloaded, took/2)
+}
+
 // shrink lowers the window to limit, unless it is smaller already.
 func (w *window) shrink(limit int) { w.limit = max(min(w.size(), limit), minWindow) }
