@@ -291,6 +291,10 @@ func (s *Service) readOnlyOp(view *Op, subject string) (*Op, string) {
 func (s *Service) serveTrigger(path string, op *Op, in *spec.Inbound, d *trigger.Delivery) {
 	x := &exchange{service: s, path: path, responder: triggerResponder{d}, op: op, metrics: s.metrics[op.Name], in: *in}
 	x.startSpan()
+	if s.fn.Custom { // its turn has a goroutine, and starts the triggers of a key in order
+		x.serve()
+		return
+	}
 	x.start()
 }
 

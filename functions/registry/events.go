@@ -87,6 +87,9 @@ func (r *registry) events(ctx context.Context, req *runtime.Request[custom.Event
 		}
 	}
 	page.Cursor, messages = skipSeen(page.Cursor, messages, records.Created)
+	if limit := req.Body.Limit; limit > 0 {
+		messages = messages[:min(limit, len(messages))]
+	}
 	events, err := parallel.Map(ctx, messages, func(ctx context.Context, m wire.Revision) (custom.Event, error) {
 		before, err := r.previous(ctx, bucket, m)
 		return newEvent(before, m, r.bus.MaxValue()-2*eventOverhead), err

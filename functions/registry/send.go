@@ -40,6 +40,9 @@ func (r *registry) send(ctx context.Context, req *runtime.Request[wire.Raw]) (an
 		wire.HeaderRequestID: {wire.TriggerID(custom.Source(function), send.ID)}, wire.HeaderFunction: {function},
 		wire.HeaderExpires: {wire.OneLine(send.Expires)}, wire.HeaderHops: {strconv.Itoa(send.Hops)},
 	}
+	if final := req.Header[custom.HeaderFinal]; final != nil {
+		header[custom.HeaderFinal] = final
+	}
 	if req.Origin.Trace != "" {
 		header[wire.HeaderTraceparent] = []string{req.Origin.Trace}
 	}

@@ -25,6 +25,10 @@ func SendSubject(function, target, op string) string {
 	return wire.Subject(wire.Registry, OpSend, function, target, op)
 }
 
+// HeaderFinal marks a [Send], and the request that the registry makes for it. The target then remembers a
+// rejection as it does a success, so that a delayed copy is not applied after the sender has moved on.
+const HeaderFinal = "Muster-Final"
+
 // Send is a send whose reply the function awaits.
 type Send struct {
 	ID      string   `json:"id"`   // the request id
@@ -90,6 +94,8 @@ type Cursor struct {
 // EventQuery requests the events that follow a cursor.
 type EventQuery struct {
 	After *Cursor `json:"after,omitempty"` // nil requests no events, and a cursor at the end
+	// Limit, if not 0, is the most events to return. Only registries from [PendingLevel] on accept it.
+	Limit int `json:"limit,omitzero"`
 	// TimersAfter requests a [TimerPage] of the sender's own timers after this revision, instead of
 	// events. It is not an op of its own, because released users and accounts could not send that.
 	TimersAfter *uint64 `json:"timers_after,omitempty"`

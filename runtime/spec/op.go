@@ -9,6 +9,7 @@ import (
 
 	"github.com/invopop/jsonschema"
 
+	"muster/internal/custom"
 	"muster/internal/release"
 	"muster/runtime/payload"
 	"muster/runtime/store"
@@ -54,6 +55,12 @@ type Op struct {
 	WebhookSecret string
 	// Timeout, if not zero, replaces the timeout that the request asks for, and its limit.
 	Timeout time.Duration
+	// Destination is set for a job. It names what a job with the given body waits for, so that a
+	// destination that is slow delays no other.
+	Destination func(body []byte) string
+	// ChecksLimits means that a trigger reaches the op even if it has expired or has too many hops, so that
+	// the op can report that failure.
+	ChecksLimits bool
 	// Validate, if not nil, checks the request's body before it is decoded.
 	Validate func(body []byte) error
 
@@ -175,6 +182,7 @@ func decodeRequest[In any](o *Op, in *Inbound, bodyCache *Recent[In]) (*Request[
 	}
 	if o.Changes {
 		r.Origin.Lasting = in.Header[wire.HeaderExpires] != nil
+		r.Origin.Final = in.Header[custom.HeaderFinal] != nil
 		r.Origin.By = in.Author()
 		if in.By == "" && (strings.HasPrefix(r.Origin.By, wire.ByRollout) || strings.HasPrefix(r.Origin.By, wire.ByApp)) {
 			r.Origin.Cause = r.Origin.By

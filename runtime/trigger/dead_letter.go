@@ -109,7 +109,7 @@ func (d *Delivery) deadLetterLater(e *wire.Error) {
 		d.publishDeadLetter()
 		return
 	}
-	d.puller.Release() // the waiting trigger must not occupy a processing slot
+	d.release() // the waiting trigger must not occupy a processing slot
 }
 
 // publishDeadLetter publishes d's dead letter asynchronously. If that fails, keepForRetry keeps d

@@ -92,7 +92,7 @@ func (t *Triggers) keepForRetry(d *Delivery, cause error) {
 	case !kept:
 		d.requeue()
 	case !wasUnsent:
-		d.puller.Release() // free the slot that d occupied
+		d.release() // free the slot that d occupied
 	}
 }
 

@@ -20,8 +20,8 @@ import (
 //     within store.TriggerWindow of that one.
 
 // checkLimits reads the expiry time and the hop count of a trigger. It returns an error if the
-// trigger must be dead-lettered instead of run.
-func (d *Delivery) checkLimits(in *spec.Inbound, now time.Time) *wire.Error {
+// trigger must be dead-lettered instead of run. op may be nil.
+func (d *Delivery) checkLimits(op *spec.Op, in *spec.Inbound, now time.Time) *wire.Error {
 	if text := in.First(wire.HeaderHops); text != "" {
 		var err error
 		if in.Hops, err = strconv.Atoi(text); err != nil || in.Hops < 0 {
@@ -37,6 +37,7 @@ func (d *Delivery) checkLimits(in *spec.Inbound, now time.Time) *wire.Error {
 		d.expires, deadline = expires, expires
 	}
 	switch {
+	case op != nil && op.ChecksLimits && d.recognizesRepeat(now):
 	case in.Hops > wire.HopsMax:
 		return wire.Errorf(wire.HopLimitExceeded, "a chain of more than %d sends and reactions led to this one; check the functions for a loop", wire.HopsMax)
 	case now.After(deadline):
@@ -44,6 +45,15 @@ func (d *Delivery) checkLimits(in *spec.Inbound, now time.Time) *wire.Error {
 			deadline.UTC().Format(time.RFC3339)).With("outcome", wire.Unknown)
 	}
 	return nil
+}
+
+// recognizesRepeat reports whether a trigger with an expiry time cannot have been finished before, or would
+// still find the idempotency record of that attempt.
+func (d *Delivery) recognizesRepeat(now time.Time) bool {
+	const margin = (store.TriggerIdempotencyTTL - store.TriggerWindow) / 2
+	// Within its duplicate window, the stream would have dropped a second copy.
+	isOnlyCopy := d.Stored.Sub(d.expires.Add(-store.TriggerWindow)) < spec.Triggers.Duplicates
+	return !d.expires.IsZero() && (now.Sub(d.expires) < margin || d.Count <= 1 && isOnlyCopy)
 }
 
 // isLastAttempt reports whether a failure of this delivery is final. A trigger that would expire

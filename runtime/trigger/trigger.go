@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/lanes"
 	"muster/runtime/kv"
 	"muster/runtime/link"
 	"muster/runtime/queue"
@@ -56,9 +57,10 @@ type Triggers struct {
 	counts   *Counts
 
 	inFlight sync.WaitGroup         // counts the deliveries in active
-	mu       sync.Mutex             // guards active and unsent
+	mu       sync.Mutex             // guards active, unsent and turns
 	active   map[*Delivery]struct{} // deliveries that are being handled or are in unsent
 	unsent   unsentLetters          // dead letters that could not be published yet
+	turns    turns
 	attempts firstAttempts
 	quit     chan struct{} // stops sendHeartbeats
 }
@@ -74,6 +76,11 @@ type Delivery struct {
 	puller   *queue.Puller // the delivery occupies one of this puller's slots
 	expires  time.Time     // from the header Muster-Expires; zero if there is none
 
+	// These fields are used only for a custom function; see turns.go.
+	waiting     atomic.Pointer[request] // nil from its turn on
+	endTurn     func()
+	isLookahead bool // it has given its slot back
+
 	// The remaining fields are used only for dead-lettering.
 	reason        *wire.Error // why the trigger failed
 	due           time.Time   // earliest time to publish the dead letter; zero means immediately
@@ -82,11 +89,12 @@ type Delivery struct {
 }
 
 // New returns the trigger consumer for fn. serve is called for each valid trigger, with the op and
-// the request that the trigger contains, and must not block.
+// the request that the trigger contains, and must not block unless the function is a custom one.
 func New(fn *spec.Function, a *kv.Account, log *slog.Logger, counts *Counts, serve func(*spec.Op, *spec.Inbound, *Delivery)) *Triggers {
 	t := &Triggers{
 		fn: fn, ops: map[string]*spec.Op{}, serve: serve, link: a.Link(), log: log, stream: a.Stream(spec.Triggers), counts: counts,
 		active: map[*Delivery]struct{}{}, unsent: unsentLetters{byID: map[triggerID]*Delivery{}}, quit: make(chan struct{}),
+		turns: turns{runners: map[string]*lanes.Runner[*Delivery]{}},
 	}
 	for i := range fn.Ops {
 		if op := &fn.Ops[i]; op.Triggerable() {
@@ -136,13 +144,18 @@ func (t *Triggers) Run(ctx context.Context, scanUnroutable bool) {
 	if scanUnroutable {
 		all.Go(func() { t.watchUnroutable(ctx) })
 	}
-	for range pullers {
+	loops := pullers
+	if t.fn.Custom {
+		loops = 1 // two would reorder the sends of other functions
+	}
+	for range loops {
 		var p *queue.Puller
-		p = queue.NewPuller(t.link, t.consumer, maxConcurrent/pullers, func(m *queue.Message) { t.handle(p, m) })
+		p = queue.NewPuller(t.link, t.consumer, maxConcurrent/loops, func(m *queue.Message) { t.handle(p, m) })
 		all.Go(func() { p.Run(ctx) })
 	}
 	all.Go(func() { t.consumer.Run(ctx) }) // polls the consumer, and recreates it if it is missing
 	all.Wait()
+	t.requeueWaiting()
 	t.requeueUnsent()
 }
 
@@ -208,7 +221,7 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 		d.deadLetter(wire.AsError(err))
 		return
 	}
-	if e := d.checkLimits(in, time.Now()); e != nil {
+	if e := d.checkLimits(op, in, time.Now()); e != nil {
 		d.deadLetter(e)
 		return
 	}
@@ -221,6 +234,10 @@ func (t *Triggers) handle(p *queue.Puller, m *queue.Message) {
 	}
 	if op == nil {
 		d.Postpone(in, t.errNoOp())
+		return
+	}
+	if t.fn.Custom {
+		t.enqueue(d, request{op, in})
 		return
 	}
 	t.serve(op, in, d)
@@ -289,7 +306,7 @@ func (d *Delivery) finish() {
 	holdsSlot := !d.triggers.unsent.remove(d)
 	d.triggers.mu.Unlock()
 	if holdsSlot {
-		d.puller.Release()
+		d.release()
 	}
 	d.triggers.inFlight.Done()
 }

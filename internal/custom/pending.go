@@ -1,0 +1,36 @@
+package custom
+
+import (
+	"time"
+
+	"muster/wire"
+)
+
+// This file defines how a function's sends, fetches and results wait in its bucket.
+
+const (
+	// PendingLevel is the cluster level from which replicas know pending keys.
+	PendingLevel = 5
+
+	// PendingPrefix starts a pending key, which holds one message. The name of a segment and a number follow.
+	// A marker without a value replaces the message when its work has ended.
+	PendingPrefix = "_work."
+	// PendingKeys matches all pending keys.
+	PendingKeys = PendingPrefix + "*.*"
+
+	// LeaseKey holds the [Lease]. It exists only while there are pending keys, and for a moment longer.
+	LeaseKey = "_lease.work"
+	// LeaseTime is how long a lease lasts after it was stored.
+	LeaseTime = 5 * time.Second
+)
+
+// Lease names the replica that runs the pending keys.
+type Lease struct {
+	Holder  string             `json:"holder,omitzero"` // "" once it is released
+	Waiting []wire.WaitingWork `json:"waiting,omitempty"`
+	// Load is what the pending keys count towards their share of the quota, in bytes.
+	Load int64 `json:"load,omitzero"`
+	// Running lists the revisions of the pending keys that earlier holders may be attempting until RunningUntil.
+	Running      []uint64  `json:"running,omitempty"`
+	RunningUntil time.Time `json:"running_until,omitzero"`
+}
