@@ -30,9 +30,16 @@ func newCall(c *core.Call) *Call {
 }
 
 // Send requests an op, such as "bank.credit", on the record with the given key. Some built-in ops
-// take two keys. The op is applied once, possibly after later sends. Without [Call.ReplyTo], its reply
-// is discarded, and an error is dead-lettered. Declare the ops of other functions with [Function.Sends].
-func (c *Call) Send(op string, body any, key ...string) { c.call.Send(op, body, key, c.replyTo) }
+// take two keys. The op is applied once. Sends to one record arrive in order, unless one needs a retry.
+// Without [Call.ReplyTo], the reply is discarded, and an error is dead-lettered. Declare the ops of other
+// functions with [Function.Sends].
+func (c *Call) Send(op string, body any, key ...string) { c.call.Send(op, body, key, c.replyTo, false) }
+
+// SendOrdered is like [Call.Send], but keeps the order through any fault. The send waits until this record's
+// earlier ordered sends to the same record have been applied, or have failed for good.
+func (c *Call) SendOrdered(op string, body any, key ...string) {
+	c.call.Send(op, body, key, c.replyTo, true)
+}
 
 // Effect queues the [Effect] with the given name.
 func (c *Call) Effect(name string, body any) { c.call.Effect(name, body, c.replyTo) }

@@ -31,9 +31,9 @@ func TestTransfersAreExactAcrossAnOutageOfAnHour(t *testing.T) {
 		for _, r := range replicas {
 			r.proxy.Cut()
 		}
-		unpurged, timers := len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._out.*")), len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._timer.>"))
+		unpurged, timers := len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._work.>")), len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._timer.>"))
 		if unpurged == 0 || timers == 0 || load.Check() == nil {
-			t.Fatalf("the outage interrupts nothing: %d entries in the outbox, %d timers", unpurged, timers)
+			t.Fatalf("the outage interrupts nothing: %d pending keys, %d timers", unpurged, timers)
 		}
 		replicas[0].stop()
 		w.server.Stop()

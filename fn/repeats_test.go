@@ -1,6 +1,7 @@
 package fn_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"testing"
@@ -9,11 +10,12 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/client"
+	"muster/internal/custom"
 	"muster/internal/server/audit"
 	"muster/wire"
 )
 
-func TestHistoryAndAuditShowARepeatedEventOnce(t *testing.T) {
+func TestReadersShowARepeatedEventOnce(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		_, err := w.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: notesBucket, Subjects: []string{"record.*"}})
 		must(t, err)
@@ -61,6 +63,20 @@ func TestHistoryAndAuditShowARepeatedEventOnce(t *testing.T) {
 					t.Errorf("the history of %q in pages of %d has the revisions %v, want %v", key, limit, got, want)
 				}
 			}
+		}
+
+		var ids []string
+		page := custom.EventPage{Cursor: custom.Cursor{Created: w.streamInfo(notesEvents).Created}, More: true}
+		for page.More {
+			query, err := json.Marshal(custom.EventQuery{After: &page.Cursor})
+			must(t, err)
+			must(t, json.Unmarshal([]byte(request(t, w.nc, "registry.events.notes.notes", string(query))), &page))
+			for _, e := range page.Events {
+				ids = append(ids, e.ID)
+			}
+		}
+		if want := []string{"0", "1", "2", "3", "reused", "reused", "last"}; !slices.Equal(ids, want) {
+			t.Errorf("a reaction gets the events %q, want %q", ids, want)
 		}
 
 		for after := range copies {

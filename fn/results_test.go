@@ -167,9 +167,9 @@ func TestASendReportsItsReply(t *testing.T) {
 		w.expect("{}", "shop.do.unhandled", by(2e6))
 		w.awaitDeadLetter("shop_jobs.with_reply.for.unhandled", "TooHigh", "too high")
 
-		// A retry long after a crash must still be recognized.
+		// A retry long after a crash must still be recognized. That includes the two rejections.
 		memos := w.messages("KV_muster_fn_count", "$KV.muster_fn_count._req.>")
-		if len(memos) != 1 || !strings.HasPrefix(memos[0].Header.Get("Nats-TTL"), "25h") && memos[0].Header.Get("Nats-TTL") != "90000s" {
+		if len(memos) != 3 || !strings.HasPrefix(memos[0].Header.Get("Nats-TTL"), "25h") && memos[0].Header.Get("Nats-TTL") != "90000s" {
 			t.Errorf("the target has %d idempotency records; the first has %v", len(memos), memos[0].Header)
 		}
 		if e := w.messages("MUSTER_FN_count", ">")[0]; e.Header.Get(wire.HeaderCEAuthID) != "trigger:/muster/fn/shop" || e.Header.Get(wire.HeaderCESubject) != "::1" {

@@ -136,11 +136,14 @@ func (r *Runner[R]) await(m core.Message, key string) {
 		r.awaited = append(r.awaited, a)
 		return
 	}
-	r.later(a.Name()+" of "+key, m.Hops, func() (err error) {
+	r.later(a.Name()+" of "+key, 0, func() (err error) {
 		var result []byte
-		if a.Function == "" {
+		switch {
+		case m.Hops > wire.HopsMax:
+			err = errHopLimit()
+		case a.Function == "":
 			result, err = r.def.Effects[a.Op].Run(r.t.Context(), m.ID, key, a.Body)
-		} else {
+		default:
 			result, err = r.run(a.Op, core.KeyOf(a.Keys[0]), a.Body, m.Hops)
 		}
 		return r.finish(a, result, err)
@@ -161,11 +164,15 @@ func (r *Runner[R]) finish(a awaited, result []byte, err error) error {
 	return nil
 }
 
+func errHopLimit() error {
+	return wire.Errorf(wire.HopLimitExceeded, "a chain of more than %d sends led to this one", wire.HopsMax)
+}
+
 // later queues background work for drain.
 func (r *Runner[R]) later(what string, hops int, work func() error) {
 	r.pending = append(r.pending, func() (err error) {
 		if hops > wire.HopsMax {
-			err = wire.Errorf(wire.HopLimitExceeded, "a chain of more than %d sends led to this one", wire.HopsMax)
+			err = errHopLimit()
 		} else if err = work(); err == nil {
 			return nil
 		}
@@ -173,9 +180,15 @@ func (r *Runner[R]) later(what string, hops int, work func() error) {
 	})
 }
 
+// maxBackgroundWork ends a chain of results that a replica would only slow down.
+const maxBackgroundWork = 20 * core.FastSteps
+
 func (r *Runner[R]) drain() {
 	r.t.Helper()
-	for len(r.pending) > 0 {
+	for done := 0; len(r.pending) > 0; done++ {
+		if done == maxBackgroundWork {
+			r.t.Fatalf("sends, effects and results are still running after %d steps; check the function for a loop", done)
+		}
 		work := r.pending[0]
 		r.pending = r.pending[1:]
 		if err := work(); err != nil && r.OnDeadLetter != nil {

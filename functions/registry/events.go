@@ -8,6 +8,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/parallel"
+	"muster/internal/repeat"
 	"muster/internal/scan"
 	"muster/runtime"
 	"muster/runtime/spec"
@@ -87,6 +88,12 @@ func (r *registry) events(ctx context.Context, req *runtime.Request[custom.Event
 		}
 	}
 	page.Cursor, messages = skipSeen(page.Cursor, messages, records.Created)
+	if len(messages) > 0 && sourceRevision(messages[0]) <= page.Cursor.Revision {
+		if isRepeat, err := r.isRepeat(ctx, bucket, messages[0]); isRepeat || err != nil {
+			page.Cursor.Seq, page.Cursor.Stored = messages[0].Revision, later(page.Cursor.Stored, messages[0].Time)
+			return page, err
+		}
+	}
 	if limit := req.Body.Limit; limit > 0 {
 		messages = messages[:min(limit, len(messages))]
 	}
@@ -104,6 +111,20 @@ func (r *registry) events(ctx context.Context, req *runtime.Request[custom.Event
 		page.Cursor = custom.Cursor{Created: info.Created, Seq: m.Revision, Stored: m.Time, Revision: sourceRevision(m), Time: later(page.Cursor.Time, m.Time)}
 	}
 	return page, err
+}
+
+// isRepeat looks for an earlier copy of an event. Unlike [skipSeen], it relies on no clock: a reaction that got
+// the event twice would make its sends twice.
+func (r *registry) isRepeat(ctx context.Context, bucket spec.BucketSpec, m wire.Revision) (bool, error) {
+	write := repeat.WriteOf(m.Header)
+	for earlier, n := m, 0; n < store.KeptRevisions && earlier.Revision != 0 && write.ID != ""; n++ {
+		var err error
+		earlier, err = store.LastBefore(ctx, eventLog{registry: r, bucket: bucket}, m.Key, earlier.Revision)
+		if err != nil || repeat.WriteOf(earlier.Header) == write {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // bucketInfo returns the zero value for a bucket that does not exist.

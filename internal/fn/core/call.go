@@ -27,11 +27,12 @@ type Input struct {
 	ID     string // unique; the ids of the run's messages and timers are derived from it
 	Time   time.Time
 	Hops   int    // sends that led to the request
+	Steps  int    // results that led to it
 	Caller string // the verified NATS user, or ""
 	Trace  string // W3C traceparent, or ""
 }
 
-// Message is a send or an effect that waits in the outbox, to be published as a trigger.
+// Message is a send or an effect that waits in the bucket. It is addressed like a trigger.
 type Message struct {
 	ID      string         `json:"id"`
 	Queue   string         `json:"queue"` // the target function, or the jobs of this one
@@ -42,6 +43,17 @@ type Message struct {
 	Created time.Time      `json:"created"`
 	Trace   string         `json:"trace,omitzero"` // W3C traceparent
 	Failure *Failure       `json:"failure,omitempty"`
+
+	// Only pending keys use these fields.
+	From    string    `json:"from,omitzero"` // the token of the record that has made it
+	Ordered bool      `json:"ordered,omitzero"`
+	Steps   int       `json:"steps,omitzero"`
+	Due     time.Time `json:"due,omitzero"`
+}
+
+// Input describes m as the cause of further work on the record with its last key.
+func (m Message) Input() Input {
+	return Input{Key: KeyOf(m.Keys[len(m.Keys)-1]), ID: m.ID, Hops: m.Hops, Steps: m.Steps, Trace: m.Trace}
 }
 
 // Failure is the reason why a message is published as a dead letter instead.
@@ -83,7 +95,7 @@ type Call struct {
 }
 
 // Send adds a message for op, which has the form FUNCTION.OP. replyTo may be nil.
-func (c *Call) Send(op string, body any, keys []string, replyTo *ReplyTo) {
+func (c *Call) Send(op string, body any, keys []string, replyTo *ReplyTo, isOrdered bool) {
 	function, name, _ := strings.Cut(op, ".")
 	isOwn, isBuiltIn := function == c.function.Name, slices.Contains(wire.Triggerable(), function)
 	var check func([]byte) error
@@ -108,9 +120,15 @@ func (c *Call) Send(op string, body any, keys []string, replyTo *ReplyTo) {
 		m.Keys = append(m.Keys, wire.EscapeKey(key))
 	}
 	m.Body = c.encode("send to "+op, body, check)
-	c.note(protocol.Action{Do: protocol.DoSend, Op: op, Keys: keys, Body: m.Body}, replyTo)
+	action := protocol.Action{Do: protocol.DoSend, Op: op, Keys: keys, Body: m.Body}
+	if isOrdered {
+		action.Do = protocol.DoSendOrdered
+	}
+	c.note(action, replyTo)
+
 	switch {
 	case c.err != nil:
+		return
 	case replyTo != nil:
 		c.await(Awaited{function, name, m.Keys, m.Body, *replyTo})
 	case isOwn:
@@ -118,6 +136,7 @@ func (c *Call) Send(op string, body any, keys []string, replyTo *ReplyTo) {
 	default:
 		c.addMessage(m)
 	}
+	c.actions.Messages[len(c.actions.Messages)-1].Ordered = isOrdered
 }
 
 // Effect adds a message for an effect. replyTo may be nil.
@@ -165,6 +184,7 @@ func (c *Call) addJob(name string, body []byte) {
 
 func (c *Call) addMessage(m Message) {
 	m.ID, m.Hops, m.Created, m.Trace = c.nextID(), c.Hops+1, c.Time, c.Trace
+	m.From, m.Steps = wire.EscapeKey(c.Key), c.Steps
 	c.actions.Messages = append(c.actions.Messages, m)
 }
 

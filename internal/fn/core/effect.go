@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -114,8 +115,27 @@ func (a Awaited) Name() string {
 	if a.Function == "" {
 		return "the effect " + a.Op
 	}
-	return "the send to " + a.Function + "." + a.Op
+	if op, isResult := strings.CutPrefix(a.Op, resultPrefix); isResult {
+		return "the result for " + op
+	}
+	return "the send to " + a.Function + "." + OpName(a.Op)
 }
+
+// Destination returns the function of a send, the origin of a fetch, or the name of another effect.
+func (a Awaited) Destination() string {
+	var request struct {
+		URL string `json:"url"`
+	}
+	if a.Op == EffectFetch && json.Unmarshal(a.Body, &request) == nil {
+		if origin, err := custom.OriginOf(request.URL); err == nil {
+			return origin
+		}
+	}
+	return cmp.Or(a.Function, a.Op)
+}
+
+// FastSteps is the length from which a chain of results is taken to be endless, and rests before each step.
+const FastSteps = 10_000
 
 // Outcome returns the messages that deliver the result of a, or its final failure if that is not nil.
 // in describes a's job. isHandled is false for a failure that no op receives.
@@ -134,16 +154,31 @@ func (f *Function) Outcome(a Awaited, in Input, result []byte, failure *wire.Err
 	if op == "" || err != nil {
 		return nil, failure == nil, err
 	}
-	return []Message{{
+
+	// An outcome has the hops of the op that has asked for it, so a chain of results runs to its end. A chain
+	// with sends between its results starts counting again after a rest, as with a timer.
+	m := Message{
 		ID: in.ID + "-r", Queue: f.Name, Op: resultPrefix + op, Keys: custom.JobKeys(wire.EscapeKey(in.Key)),
-		Body: result, Hops: in.Hops, Created: in.Time, Trace: in.Trace,
-	}}, true, nil
+		Body: result, Hops: max(in.Hops-1, 0), Steps: in.Steps + 1, Created: in.Time, Trace: in.Trace,
+	}
+	if m.Steps > FastSteps || m.Hops >= wire.HopsMax/2 {
+		m.Hops, m.Due = 0, in.Time.Add(minRestingDelay)
+	}
+	return []Message{m}, true, nil
+}
+
+// IsResult reports whether m delivers an outcome.
+func (m Message) IsResult() bool { return strings.HasPrefix(m.Op, resultPrefix) }
+
+// OpName returns the op's own name for the name in a message.
+func OpName(name string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(name, privatePrefix), resultPrefix)
 }
 
 // Target returns the op that one of f's own messages requests, or nil, and the check of its body.
 func (f *Function) Target(m Message) (op *Op, check func(*Op, []byte) error) {
-	if name, isResult := strings.CutPrefix(m.Op, resultPrefix); isResult {
-		return f.Ops[name], (*Op).CheckResult
+	if m.IsResult() {
+		return f.Ops[OpName(m.Op)], (*Op).CheckResult
 	}
-	return f.Ops[strings.TrimPrefix(m.Op, privatePrefix)], (*Op).Check
+	return f.Ops[OpName(m.Op)], (*Op).Check
 }

@@ -100,8 +100,8 @@ func (c *Call) replay(a protocol.Action) {
 		c.mistake("the body of a %.20s must be an object", a.Do)
 	}
 	switch a.Do {
-	case protocol.DoSend:
-		c.Send(a.Op, a.Body, a.Keys, replyTo)
+	case protocol.DoSend, protocol.DoSendOrdered:
+		c.Send(a.Op, a.Body, a.Keys, replyTo, a.Do == protocol.DoSendOrdered)
 	case protocol.DoTimer:
 		c.SetTimer(a.Name, fromMillis(a.DelayMS), a.Op, a.Body)
 	case protocol.DoCancel:

@@ -2,10 +2,12 @@ package core
 
 import (
 	"context"
+	"reflect"
 	"slices"
 
 	"muster/internal/custom"
 	"muster/internal/schema"
+	"muster/runtime/payload"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -98,6 +100,16 @@ func KeyOf(token string) string {
 
 // Check returns an error if the op would reject a request body as malformed.
 func (o *Op) Check(body []byte) error { return o.spec.Check(body) }
+
+// Digest returns the hash by which the runtime identifies a body that [Op.Check] accepts.
+func (o *Op) Digest(body []byte) (string, error) {
+	request, _ := o.spec.Types()
+	decoded := reflect.New(request).Interface()
+	if err := payload.DecodeLenient(body, decoded); err != nil {
+		return "", err
+	}
+	return payload.Digest(decoded)
+}
 
 // CheckResult is like [Op.Check] for the result of an effect or a send.
 func (o *Op) CheckResult(body []byte) error {

@@ -16,8 +16,8 @@ import (
 	"muster/wire"
 )
 
-// This file carries out the effects and sends whose outcome returns to an op. Each is a job, and may be
-// attempted several times. The first attempt with an outcome adds it to the outbox, atomically with a key
+// This file carries out the effects and sends whose outcome returns to an op. As a job, each may be
+// attempted several times. The first attempt with an outcome queues it, atomically with a key
 // that must not exist yet, so there is only one.
 
 const (
@@ -37,13 +37,13 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 	}
 	in := core.Input{Key: core.KeyOf(r.IDs[1]), ID: r.Origin.Cause, Hops: r.Origin.Hops, Trace: r.Origin.Trace}
 	endSpan := h.startAwaitedSpan(a, &in)
-	result, err := h.attempt(ctx, a, in)
+	expires, _ := time.Parse(time.RFC3339, wire.Revision{Header: r.Header}.First(wire.HeaderExpires)) // zero for a replay
+	result, err := h.attempt(ctx, call{Awaited: a, in: in, expires: expires})
 	endSpan(err)
 	var failure *wire.Error
 	if err != nil {
 		failure = wire.AsError(err)
-		expires, parseErr := time.Parse(time.RFC3339, wire.Revision{Header: r.Header}.First(wire.HeaderExpires))
-		isLast := parseErr == nil && time.Until(expires) < lastAttemptWithin
+		isLast := !expires.IsZero() && time.Until(expires) < lastAttemptWithin
 		if failure.Retryable() && !isLast {
 			return failure
 		} else if !store.Awaited(ctx) { // the next attempt may succeed, so this one must not store a failure
@@ -59,10 +59,14 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 	} else if failure != nil && failure.Status() >= 500 {
 		h.log.Error("awaited work failed", "work", a.Name(), "key", in.Key, "cause", failure)
 	}
+	entries, err := h.messageEntries(messages, h.lacksPendingKeys())
+	if err != nil {
+		return err
+	}
 	marker := store.Entry{Key: donePrefix + r.Origin.RequestID, Follows: done.Revision, TTL: store.TriggerIdempotencyTTL}
 	// Retry the write here, because a retry of the job would run the effect again.
 	for failures := 0; ; failures++ {
-		err := h.enqueue(context.WithoutCancel(ctx), messages, marker)
+		err := h.write(context.WithoutCancel(ctx), append(entries, marker)...)
 		if _, isConflict := errors.AsType[*store.Conflict](err); err == nil {
 			return nil
 		} else if isConflict { // or only another write in flight
@@ -77,8 +81,26 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 	}
 }
 
-// attempt returns the result of an effect, or the reply to a send. in describes its job.
-func (h *host) attempt(ctx context.Context, a core.Awaited, in core.Input) ([]byte, error) {
+// call is an effect or a send to attempt.
+type call struct {
+	core.Awaited
+	in      core.Input // describes its message
+	expires time.Time  // zero for never
+	isFinal bool       // see [custom.HeaderFinal]
+}
+
+// attempt returns the result of an effect, or the reply to a send.
+func (h *host) attempt(ctx context.Context, c call) ([]byte, error) {
+	a, in := c.Awaited, c.in
+	if err := checkHops(in.Hops); err != nil {
+		return nil, err
+	}
+	// The receiver may have forgotten an earlier attempt by now.
+	if !c.expires.IsZero() && h.now().After(c.expires) {
+		return nil, wire.Errorf(wire.DeadlineExceeded, "the outcome is unknown: the time for retries ended at %s, and an earlier attempt may have succeeded",
+			c.expires.UTC().Format(time.RFC3339))
+	}
+
 	if a.Function == "" {
 		effect := h.def.Effects[a.Op]
 		if effect == nil {
@@ -98,22 +120,27 @@ func (h *host) attempt(ctx context.Context, a core.Awaited, in core.Input) ([]by
 	}
 	var reply jsontext.Value
 	send := custom.Send{ID: in.ID, Keys: a.Keys, Body: a.Body, Hops: in.Hops, Expires: h.now().Add(store.TriggerWindow).Format(time.RFC3339)}
-	err := h.askRegistry(ctx, custom.SendSubject(h.def.Name, a.Function, a.Op), traced{send, in.Trace}, &reply)
+	err := h.askRegistry(ctx, custom.SendSubject(h.def.Name, a.Function, a.Op), traced{send, in.Trace, c.isFinal}, &reply)
 	if err == nil && custom.DeeperThan(reply, custom.MaxDepth) {
 		err = wire.Errorf(wire.Internal, "the send was applied, but its reply is nested more than %d deep", custom.MaxDepth)
 	}
 	return reply, err
 }
 
-// traced is a send with the header of its trace.
+// traced is a send with its headers.
 type traced struct {
 	custom.Send
-	trace string
+	trace   string
+	isFinal bool
 }
 
 // Headers is called by [runtime.Bus.Ask].
 func (t traced) Headers() map[string]string {
-	return map[string]string{wire.HeaderTraceparent: t.trace}
+	headers := map[string]string{wire.HeaderTraceparent: t.trace}
+	if t.isFinal {
+		headers[custom.HeaderFinal] = "true"
+	}
+	return headers
 }
 
 // requestOwn runs one of the function's own ops, which may be private, and returns its reply.

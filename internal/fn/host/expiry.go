@@ -72,7 +72,7 @@ func (h *host) deleteExpired(ctx context.Context, revisions []wire.Revision) err
 		if err != nil && wire.AsError(err).Code == wire.CorruptRecord { // an unreadable record is never overwritten
 			return nil
 		} else if result.Changed {
-			h.wrote(result.Revision)
+			h.wrote(result.Revision, timerKeys)
 		}
 		return err
 	})

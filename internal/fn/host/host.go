@@ -6,10 +6,12 @@
 // record's key is escaped by [wire.EscapeKey]; the code calls that form a token.
 //
 //	<key>                a record
-//	_done.<id>           an effect or a send whose outcome is in the outbox, or was (awaited.go)
+//	_done.<id>           an effect or a send whose job has stored its outcome (awaited.go)
 //	_ids.seed            the secret from which ids are derived (ids.go)
 //	_schedule.<id>       the next tick of a schedule (schedules.go)
-//	_out.<id>            the sends and effects of one request, until they are published (outbox.go)
+//	_work.<segment>.<n>  a pending key: one send, fetch, effect or result (pending_*.go)
+//	_lease.work          the replica that runs the pending keys (pending_lease.go)
+//	_out.<id>            messages that become triggers: replays, and all while a replica lacks pending keys (outbox.go)
 //	_timer.<key>.<name>  a timer (timers.go)
 //	_source.<subject>    when a subscription's latest batch was first relayed (sources.go)
 //	_cursor.<kind>       how far a reaction has read its events (reactions.go)
@@ -57,6 +59,7 @@ type host struct {
 
 	outboxWake chan struct{}
 	timers     *timers
+	scheduler  *scheduler
 	reactions  []*reaction
 	effects    singleflight.Group // the running effects, by id
 	readable   readableCheck
@@ -69,8 +72,8 @@ type host struct {
 func newHost(def *core.Function, bus *runtime.Bus, log *slog.Logger) *host {
 	h := &host{def: def, bus: bus, log: log, outboxWake: make(chan struct{}, 1), problems: problems{log: log}}
 	h.bucket = bus.Bucket(spec.Custom(def.Name, custom.Grants{}).Buckets[0].Bucket)
-	h.index = newKeyIndex(h)
-	h.records = store.New(h.index.own, store.Codec[*core.Record]{
+	h.index, h.scheduler = newKeyIndex(h), newScheduler(h)
+	h.records = store.New(observedBucket{h.bucket, h}, store.Codec[*core.Record]{
 		New: func() *core.Record { return &core.Record{} },
 		Decode: func(value []byte) (*core.Record, error) {
 			r, err := def.Decode(value)
@@ -95,8 +98,8 @@ func (h *host) function(version string) spec.Function {
 	f.Ops, f.PrivateOps = h.ops()
 	f.Jobs, f.Preferred, f.Postponed = h.jobs(), h.preferred.Store, h.postponed
 	f.Tasks = []func(context.Context){
+		h.scheduler.run, h.index.maintain,
 		h.relay, h.timers.follow, h.timers.run, h.runSchedules, h.expire, h.checkRecords, h.awaitSeed, h.space.run, h.sources.run, h.sources.keepRoom,
-		h.index.maintain,
 		func(ctx context.Context) { h.publishDefinition(ctx, f) },
 	}
 	for _, r := range h.reactions {
@@ -167,12 +170,7 @@ func (f *follower) next(ctx context.Context) []wire.Revision {
 			return nil
 		}
 	}
-	readCtx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	read := func(ctx context.Context, after uint64) (wire.Revision, error) {
-		return f.bucket.After(ctx, f.filter, after)
-	}
-	revisions, err := scan.Read(readCtx, read, f.after, max(state.Last, f.lastWrite.Load()))
+	revisions, err := f.readAfter(ctx, f.filter, f.after, max(state.Last, f.lastWrite.Load()))
 	f.failed = err != nil // the readiness checks report an outage of the bucket
 	f.last, f.readAt, f.atEnd = state.Last, time.Now(), !f.failed
 	if len(revisions) > 0 {
@@ -180,4 +178,15 @@ func (f *follower) next(ctx context.Context) []wire.Revision {
 		f.readAt, f.atEnd = time.Time{}, state.Err == nil && revisions[len(revisions)-1].Revision >= state.Last
 	}
 	return revisions
+}
+
+// readAfter is [scan.Read] for the keys that match filter.
+func (h *host) readAfter(ctx context.Context, filter string, after, last uint64) ([]wire.Revision, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+
+	read := func(ctx context.Context, after uint64) (wire.Revision, error) {
+		return h.bucket.After(ctx, filter, after)
+	}
+	return scan.Read(ctx, read, after, last)
 }

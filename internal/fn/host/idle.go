@@ -32,6 +32,9 @@ func (r *Replica) IdleFor(ctx context.Context) time.Duration {
 	if entry, err := r.bucket.After(ctx, outboxPrefix+"*", 0); err != nil || entry.Revision != 0 {
 		return 0
 	}
+	if hasWork, err := r.hasPendingKeys(ctx); err != nil || hasWork {
+		return 0
+	}
 	now := r.now()
 	due := []time.Time{now.Add(maxIdle), r.timers.nextDue(now.Add(maxIdle)), r.nextExpiry(ctx, now)}
 	for _, s := range r.def.Schedules {
@@ -45,7 +48,7 @@ func (r *Replica) IdleFor(ctx context.Context) time.Duration {
 		var cursor custom.Cursor
 		if !r.readJSON(ctx, cursorPrefix+reaction.kind, &cursor) {
 			return 0
-		} else if page, err := reaction.read(ctx, &cursor); err != nil || len(page.Events) > 0 || page.More || page.Gap {
+		} else if page, err := reaction.read(ctx, custom.EventQuery{After: &cursor}); err != nil || len(page.Events) > 0 || page.More || page.Gap {
 			return 0
 		}
 	}
@@ -66,7 +69,7 @@ func (t *timers) nextDue(limit time.Time) time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
-	case !t.loaded.Load() || len(t.firing) > 0 || len(t.queue.byDue) > maxIdleTimers:
+	case !t.loaded.Load() || t.firing.Len() > 0 || len(t.queue.byDue) > maxIdleTimers:
 		return time.Time{}
 	case len(t.queue.byDue) > 0 && time.UnixMilli(t.queue.byDue[0].due).Before(limit):
 		return time.UnixMilli(t.queue.byDue[0].due)

@@ -30,7 +30,18 @@ const (
 // not retry it while it still runs.
 func addJob[In any](all []spec.Op, name string, validate func([]byte) error, run func(context.Context, *spec.Request[In]) error) []spec.Op {
 	op := spec.Op{Name: name, IDs: custom.JobKeys("key"), TextKey: true, Changes: true, Timeout: store.TriggerWindow, Validate: validate}
+	op.Destination = func(body []byte) string { return destinationOf(name, body) }
+	op.ChecksLimits = name == core.JobAwaited
 	return append(all, spec.NewOp[In, struct{}](op, func(ctx context.Context, r *spec.Request[In]) (any, error) { return nil, run(ctx, r) }))
+}
+
+// destinationOf returns what a job waits for.
+func destinationOf(job string, body []byte) string {
+	var awaited core.Awaited
+	if job == core.JobAwaited && json.Unmarshal(body, &awaited) == nil {
+		return awaited.Destination()
+	}
+	return core.Awaited{Op: job, Body: body}.Destination()
 }
 
 // anyBody is the request of a job that decodes its body itself.

@@ -98,14 +98,14 @@ func (r indexRoot) prefersListing(bucket extent) bool {
 
 type keyIndex struct {
 	*host
-	own        *ownWrites
+	own        *ownKeys
 	tail       chan *tail    // holds the requests' tail while none of them uses it
 	damaged    atomic.Uint64 // the revision of a root whose tree cannot be read
 	isUpdating atomic.Bool
 }
 
 func newKeyIndex(h *host) *keyIndex {
-	x := &keyIndex{host: h, own: &ownWrites{bucketLog: h.bucket}, tail: make(chan *tail, 1)}
+	x := &keyIndex{host: h, own: &ownKeys{}, tail: make(chan *tail, 1)}
 	x.tail <- newTail(0, 0)
 	return x
 }
@@ -272,7 +272,7 @@ func (x *keyIndex) extend(ctx context.Context, t *tail, bucket extent) (isAtEnd 
 
 	var bytes atomic.Uint64
 	next := func(ctx context.Context, after uint64) (wire.Revision, error) {
-		if r, isKnown := x.own.recordAfter(after); isKnown {
+		if r, isKnown := x.own.recordAfter(after, x.bucket.Epoch()); isKnown {
 			return r, nil
 		}
 		r, err := x.recordAfter(ctx, bucket, after)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"muster/internal/custom"
 	"muster/internal/fn/core"
 	"muster/internal/schema"
 	"muster/runtime/spec"
@@ -85,7 +86,8 @@ func (h *host) change(ctx context.Context, op *core.Op, in core.Input, r core.Re
 	if !r.Origin.Trigger {
 		r.Origin.Note = &reply
 	}
-	var hasActions atomic.Bool // a request that times out is answered while decide may still run
+	room := &spaceClaim{space: h.space}
+	var written atomic.Uint32 // a request that times out is answered while decide may still run
 	// The store confirms a failure by running the change again. A handler that has used up its CPU time must
 	// not do that twice.
 	var failure error
@@ -100,15 +102,32 @@ func (h *host) change(ctx context.Context, op *core.Op, in core.Input, r core.Re
 				failure, failedOn = err, record.Value
 			}
 			return v, err
-		} else if limit := h.bus.MaxValue() - idempotencyOverhead; len(out.Reply) > limit {
+		}
+		if limit := h.bus.MaxValue() - idempotencyOverhead; len(out.Reply) > limit {
 			return v, store.TooLarge("the reply", len(out.Reply), limit)
-		} else if err := h.space.claim(demandOf(*record, out, r.Origin.MemoKey != "")); err != nil {
+		}
+
+		next := *record
+		v, err = h.apply(&next, in.Key, now, out)
+		if err != nil {
 			return v, err
 		}
-		reply = out.Reply
-		v, err = h.apply(record, in.Key, now, out)
-		hasActions.Store(len(v.With) > 0)
-		return v, err
+
+		d := demandOf(*record, next, v)
+		if r.Origin.MemoKey != "" {
+			d.Bytes += int64(len(out.Reply) + idempotencyOverhead)
+		}
+		if r.Origin.Trigger && r.Origin.By == wire.ByTrigger+custom.Source(h.def.Name) { // it comes from the outbox
+			d.Depth = max(in.Hops, 1)
+		}
+		room.reset()
+		if err := room.add(d, 0); err != nil {
+			return store.Decision{}, err
+		}
+
+		*record, reply = next, out.Reply
+		written.Store(kindsOf(v.With))
+		return v, nil
 	}
 	finish := func(note []byte, err error) {
 		err = h.explain(r.Key, err, r.Origin.Trigger)
@@ -118,12 +137,25 @@ func (h *host) change(ctx context.Context, op *core.Op, in core.Input, r core.Re
 		respond(encodedReply(note), err)
 	}
 	h.records.DecideThen(ctx, wire.EscapeKey(r.Key), r.Origin, decide, func(result store.Result[*core.Record], err error) {
-		if hasActions.Load() {
-			h.wrote(result.Revision)
+		room.end(err == nil)
+		h.wrote(result.Revision, written.Load())
+		if err == nil {
+			finish(result.Note, nil)
+			return
 		}
-		if err == nil || !h.space.retry(ctx, err, func() { h.change(ctx, op, in, r, respond) }, func(err error) { finish(nil, err) }) {
-			finish(result.Note, err)
+
+		d, lacksSpace := lackOfSpace(err)
+		if !lacksSpace {
+			finish(nil, err)
+			return
 		}
+		go func() {
+			if err := h.space.await(ctx, d); err != nil {
+				finish(nil, err)
+				return
+			}
+			h.change(ctx, op, in, r, respond)
+		}()
 	})
 }
 
@@ -155,7 +187,7 @@ func (h *host) apply(record *core.Record, key string, now time.Time, out core.Ou
 	v = store.Decision{Changed: true, Removed: out.Record.Value == nil, Time: now}
 	add := func(e store.Entry, encodeErr error) { v.With, err = append(v.With, e), cmp.Or(err, encodeErr) }
 	if len(out.Messages) > 0 {
-		add(outboxEntry(out.Messages))
+		v.With, err = h.messageEntries(out.Messages, h.lacksPendingKeys())
 	}
 	for name, t := range out.Timers {
 		add(timerEntry(timerKey(key, name), t))
@@ -168,13 +200,6 @@ func (h *host) apply(record *core.Record, key string, now time.Time, out core.Ou
 	}
 	*record = out.Record
 	return v, nil
-}
-
-// wrote wakes the background work after a write that may have added to it.
-func (h *host) wrote(revision uint64) {
-	h.lastWrite.Store(revision)
-	signal(h.outboxWake)
-	signal(h.timers.written)
 }
 
 type viewReply struct {

@@ -1,19 +1,14 @@
 package host
 
 import (
-	"context"
-	"errors"
 	"slices"
 	"strconv"
 	"time"
 
-	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nuid"
 
 	"muster/internal/custom"
 	"muster/internal/fn/core"
-	"muster/runtime/server"
 	"muster/runtime/store"
 	"muster/runtime/trigger"
 	"muster/wire"
@@ -22,53 +17,6 @@ import (
 // This file defines the entries of the outbox, which outbox_relay.go publishes.
 
 const outboxPrefix = "_out."
-
-func outboxEntry(messages []core.Message) (store.Entry, error) {
-	value, err := encode("the sends and effects", messages)
-	return store.Entry{Key: outboxPrefix + nuid.Next(), Value: value, Unconditional: true}, err
-}
-
-// encode returns value as JSON. what describes it in the error, which is not retryable.
-func encode[T any](what string, value T) ([]byte, error) {
-	data, err := json.Marshal(value)
-	if err != nil {
-		return nil, wire.Errorf(wire.Internal, "%s cannot be encoded as JSON, and nothing was stored", what).Because(err)
-	}
-	return data, nil
-}
-
-// enqueue adds messages to the outbox, and stores other entries in the same write.
-func (h *host) enqueue(ctx context.Context, messages []core.Message, with ...store.Entry) error {
-	if len(messages) > 0 {
-		entry, err := outboxEntry(messages)
-		if err != nil {
-			return err
-		}
-		with = append([]store.Entry{entry}, with...)
-	}
-	if len(with) == 0 {
-		return nil
-	}
-	return h.write(ctx, with...)
-}
-
-// write stores entries atomically. An error that is not a conflict is retryable.
-func (h *host) write(ctx context.Context, entries ...store.Entry) error {
-	_, err := h.writeRevision(ctx, entries)
-	return err
-}
-
-func (h *host) writeRevision(ctx context.Context, entries []store.Entry) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	revision, err := h.bucket.Write(ctx, entries)
-	if _, isFinal := errors.AsType[*wire.Error](err); err != nil && !isFinal {
-		return 0, server.AsUnavailable("bucket "+h.bucket.Bucket(), err)
-	} else if err == nil {
-		h.wrote(revision)
-	}
-	return revision, err
-}
 
 // isMalformed reports whether a stored message lacks a valid subject.
 func isMalformed(m *core.Message) bool {

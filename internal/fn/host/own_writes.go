@@ -2,28 +2,71 @@ package host
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync"
 
+	"muster/internal/fn/pending"
 	"muster/runtime"
 	"muster/runtime/store"
 	"muster/wire"
 )
 
-// ownWritesKept is how many of the bucket's latest revisions ownWrites covers.
-const ownWritesKept = 1 << 14
-
-// ownWrites is the bucket as the store of records sees it. It remembers the keys of the revisions that it
-// writes, because reading each one back for the key index would cost as much as writing it.
-type ownWrites struct {
+// observedBucket is the bucket as this replica writes to it. It tells the key index and the scheduler of each
+// write, because reading one back would cost as much as making it.
+type observedBucket struct {
 	*bucketLog
-
-	mu   sync.Mutex
-	ring []ownWrite // by revision; nil until it is first read, which it never is for a small bucket
+	host *host
 }
 
 // bucketLog names the embedded field, which must not hide the method Bucket.
 type bucketLog = runtime.Bucket
+
+// Write implements [store.Log].
+func (b observedBucket) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
+	epoch := b.Epoch()
+	last, err := b.bucketLog.Write(ctx, entries)
+	if err == nil {
+		b.stored(entries, last, epoch)
+	}
+	return last, err
+}
+
+// Send implements [store.Log].
+func (b observedBucket) Send(e store.Entry, done func(uint64, error)) {
+	epoch := b.Epoch()
+	b.bucketLog.Send(e, func(revision uint64, err error) {
+		if err == nil {
+			b.stored([]store.Entry{e}, revision, epoch)
+		}
+		done(revision, err)
+	})
+}
+
+func (b observedBucket) stored(entries []store.Entry, last, epoch uint64) {
+	for i, e := range entries {
+		b.host.index.own.note(e, last-uint64(len(entries)-1-i), epoch)
+	}
+
+	s := b.host.scheduler
+	if t := s.term.Load(); t != nil && epoch == b.Epoch() {
+		t.ownWrites.Add(entries, last, b.Now())
+	}
+	if slices.ContainsFunc(entries, pending.IsKey) {
+		s.load.Add(amountOf(entries).Load) // until the holder has seen the keys
+		s.lastWrite.Store(last)
+		signal(s.wake)
+	}
+}
+
+// ownWritesKept is how many of the bucket's latest revisions ownKeys covers.
+const ownWritesKept = 1 << 14
+
+// ownKeys remembers the keys of the revisions that this replica has written.
+type ownKeys struct {
+	mu   sync.Mutex
+	ring []ownWrite // by revision; nil until it is first read, which it never is for a small bucket
+}
 
 type ownWrite struct {
 	revision, epoch uint64
@@ -31,32 +74,7 @@ type ownWrite struct {
 	isDeleted       bool
 }
 
-// Write implements [store.Log].
-func (o *ownWrites) Write(ctx context.Context, entries []store.Entry) (uint64, error) {
-	epoch := o.Epoch()
-	last, err := o.bucketLog.Write(ctx, entries)
-	if err != nil {
-		return last, err
-	}
-
-	for i, e := range entries {
-		o.note(e, last-uint64(len(entries)-1-i), epoch)
-	}
-	return last, nil
-}
-
-// Send implements [store.Log].
-func (o *ownWrites) Send(e store.Entry, done func(uint64, error)) {
-	epoch := o.Epoch()
-	o.bucketLog.Send(e, func(revision uint64, err error) {
-		if err == nil {
-			o.note(e, revision, epoch)
-		}
-		done(revision, err)
-	})
-}
-
-func (o *ownWrites) note(e store.Entry, revision, epoch uint64) {
+func (o *ownKeys) note(e store.Entry, revision, epoch uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
@@ -67,7 +85,7 @@ func (o *ownWrites) note(e store.Entry, revision, epoch uint64) {
 }
 
 // recordAfter returns the first revision of a record above after, if this replica has written all up to it.
-func (o *ownWrites) recordAfter(after uint64) (_ wire.Revision, isKnown bool) {
+func (o *ownKeys) recordAfter(after, epoch uint64) (_ wire.Revision, isKnown bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
@@ -76,7 +94,7 @@ func (o *ownWrites) recordAfter(after uint64) (_ wire.Revision, isKnown bool) {
 	}
 	for revision := after + 1; ; revision++ {
 		w := o.ring[revision%ownWritesKept]
-		if w.revision != revision || w.epoch != o.Epoch() {
+		if w.revision != revision || w.epoch != epoch {
 			return wire.Revision{}, false
 		}
 		if isRecordKey(w.key) {

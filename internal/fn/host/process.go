@@ -93,7 +93,9 @@ func Run(ctx context.Context, def *core.Function, c Config) (err error) {
 	if err := def.Err(); err != nil {
 		return err
 	}
-	def.Fetcher = fetch.New(fetch.FromEnv, nil)
+	if def.Fetcher == nil {
+		def.Fetcher = fetch.New(fetch.FromEnv, nil)
+	}
 	inbox := func(*nats.Options) string { return custom.Inbox(def.Name) }
 	dialAs := func(options ...nats.Option) (*nats.Conn, error) { return c.Dial(inbox, options...) }
 	r, err := Open(ctx, def, Options{Dial: dialAs, Log: c.Log, Version: version()})

@@ -12,6 +12,7 @@ import (
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
 	"muster/internal/fn/core"
+	"muster/internal/reserve"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -24,9 +25,6 @@ const (
 	// and otherwise after saveIdle.
 	saveMoved = 5 * time.Second
 	saveIdle  = 10 * time.Minute
-	// maxWriteBytes is the size from which a page's sends are stored ahead of its cursor. Their ids
-	// come from the events, so a repeat does no harm.
-	maxWriteBytes = 2 << 20
 )
 
 // reaction reads one kind of events from the registry, and passes them to the function's reaction.
@@ -39,6 +37,7 @@ type reaction struct {
 	revision uint64         // of the stored cursor
 	savedSeq uint64
 	savedAt  time.Time
+	limit    int // of the events in the next page; 0 for any number
 }
 
 // check fails until the reaction has its starting point, because earlier changes never reach it.
@@ -85,7 +84,7 @@ func (r *reaction) load(ctx context.Context) error {
 	}
 	r.revision, r.savedAt = stored.Revision, time.Now()
 	if stored.Absent() {
-		page, err := r.read(ctx, nil)
+		page, err := r.read(ctx, custom.EventQuery{})
 		if err != nil {
 			return err
 		}
@@ -101,10 +100,10 @@ func (r *reaction) load(ctx context.Context) error {
 	return nil
 }
 
-func (r *reaction) read(ctx context.Context, after *custom.Cursor) (page custom.EventPage, err error) {
+func (r *reaction) read(ctx context.Context, query custom.EventQuery) (page custom.EventPage, err error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	err = r.askRegistry(ctx, custom.EventsSubject(r.def.Name, r.kind), custom.EventQuery{After: after}, &page)
+	err = r.askRegistry(ctx, custom.EventsSubject(r.def.Name, r.kind), query, &page)
 	return page, err
 }
 
@@ -133,7 +132,12 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 			return false, err
 		}
 	}
-	page, err := r.read(ctx, r.cursor)
+
+	lack := r.lacksPendingKeys()
+	if lack != nil {
+		r.limit = 0
+	}
+	page, err := r.read(ctx, custom.EventQuery{After: r.cursor, Limit: r.limit})
 	if err != nil {
 		return false, err
 	}
@@ -146,21 +150,39 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 		}
 		entries = append(entries, entry)
 	}
-	bytes := 0
-	for _, e := range page.Events {
-		entry, err := r.react(e)
+
+	room := &spaceClaim{space: r.space}
+	defer func() { room.end(err == nil) }()
+	for i, e := range page.Events {
+		added, err := r.react(e, lack)
 		if err != nil {
 			return false, err
-		} else if entry.Value != nil {
-			entries, bytes = append(entries, entry), bytes+len(entry.Value)
 		}
-		if bytes > maxWriteBytes {
+
+		d := reserve.Demand{Amount: amountOf(added)}
+		hasRoom := room.add(d, 0) == nil
+		isFull := len(entries) >= batchEntries || amountOf(entries).Bytes >= batchBytes
+		switch {
+		case hasRoom && !isFull:
+		case i == 0:
+			err := r.space.await(ctx, d)
+			return err == nil, err
+		case lack == nil: // pending keys must be written with their cursor, so the page has to be shorter
+			r.limit = i
+			room.reset()
+			return true, nil
+		case len(entries) > 0: // the outbox may get ahead of the cursor, because the ids identify a repeat
 			if err := r.write(ctx, entries...); err != nil {
 				return false, err
 			}
-			entries, bytes, r.savedAt = nil, 0, time.Time{}
+			entries, r.savedAt = nil, time.Time{}
 		}
+		entries = append(entries, added...)
 	}
+	if len(page.Events) == r.limit && len(entries) < batchEntries/2 && amountOf(entries).Bytes < batchBytes/2 {
+		r.limit *= 2
+	}
+
 	if unsaved := time.Since(r.savedAt); len(entries) > 0 || unsaved > saveIdle || unsaved > saveMoved && page.Cursor.Seq != r.savedSeq {
 		err = r.save(ctx, page.Cursor, entries)
 	} else {
@@ -169,20 +191,24 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 	return page.More && err == nil, err
 }
 
-// react returns the outbox entry with the messages of the reaction to e, if it has any. If the reaction
-// fails, the entry holds a dead letter, so that one bad event blocks no other.
-func (r *reaction) react(e custom.Event) (entry store.Entry, err error) {
+// react returns the entries with the messages of the reaction to e. If the reaction fails, they hold a dead
+// letter, so that one bad event blocks no other. lack is as for [host.messageEntries].
+func (r *reaction) react(e custom.Event, lack error) (entries []store.Entry, err error) {
 	in := core.Input{Key: core.KeyOf(e.Key), ID: e.ID, Time: r.now(), Hops: e.Hops, Trace: e.Trace}
 	var messages []core.Message
 	if err = wire.Errorf(wire.CorruptRecord, "%s", e.Error); e.Error == "" {
 		messages, err = r.runReaction(in, e.Transition)
 	}
-	if err == nil && len(messages) > 0 {
-		entry, err = outboxEntry(messages)
+	if err == nil {
+		entries, err = r.messageEntries(messages, lack)
+		if err == nil || wire.AsError(err).Retryable() {
+			return entries, err
+		}
 	}
-	if err == nil || wire.AsError(err).Code == wire.Busy { // the event must wait for the guest, to keep its order
-		return entry, err
+	if wire.AsError(err).Code == wire.Busy { // the event must wait for the guest, to keep its order
+		return nil, err
 	}
+
 	if !isToken(e.Key) { // written by hand
 		in.Key = "invalid"
 	}
@@ -196,11 +222,12 @@ func (r *reaction) react(e custom.Event) (entry store.Entry, err error) {
 	} else {
 		r.log.Error("reaction failed", "kind", r.kind, "key", in.Key, "cause", err)
 	}
-	if entry, err = outboxEntry([]core.Message{job}); err != nil { // the records are nested too deeply
+	entry, err := outboxEntry([]core.Message{job})
+	if err != nil { // the records are nested too deeply
 		job.Body = []byte("{}")
-		return outboxEntry([]core.Message{job})
+		entry, err = outboxEntry([]core.Message{job})
 	}
-	return entry, nil
+	return []store.Entry{entry}, err
 }
 
 func (r *reaction) runReaction(in core.Input, t custom.Transition) (_ []core.Message, err error) {

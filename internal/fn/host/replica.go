@@ -108,6 +108,7 @@ func (r *Replica) Run(ctx context.Context, onReady func()) error {
 	stopping, cancel := context.WithTimeout(context.Background(), stopWithin)
 	defer cancel()
 	err := r.bus.Stop(stopping, r.service)
+	r.scheduler.finish(stopping)
 	if !r.isHosted {
 		r.send(stopping, custom.Report{Stopped: true})
 	}

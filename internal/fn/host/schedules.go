@@ -54,7 +54,7 @@ func (h *host) runSchedule(ctx context.Context, s core.Schedule) {
 	var failingSince time.Time
 	for failures := 0; ; {
 		wait, err := h.tick(ctx, s, failures > 0 && time.Since(failingSince) > store.TriggerWindow)
-		if _, isConflict := errors.AsType[*store.Conflict](err); isConflict || errors.Is(err, errNotDue) {
+		if _, isConflict := errors.AsType[*store.Conflict](err); isConflict || errors.Is(err, errReplaced) {
 			wait, err = pollInterval, nil // another replica was first
 		}
 		if ctx.Err() == nil {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
+	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -27,9 +27,6 @@ const (
 	byTimer = "timer:" // followed by the timer's name, it is the author of the change
 )
 
-// errNotDue means that a timer was cancelled, replaced or fired by another replica.
-var errNotDue = errors.New("the timer is not due")
-
 // fire makes one attempt to fire a timer, and reports whether another one is needed.
 func (t *timers) fire(parent context.Context, w *waiting) (again bool) {
 	ctx, cancel := context.WithTimeout(parent, fireTimeout)
@@ -50,7 +47,8 @@ func (t *timers) fire(parent context.Context, w *waiting) (again bool) {
 		err = t.compact(ctx, key, stored)
 	default:
 		outOfTime := w.failures > 0 && t.now().Sub(time.Unix(w.failingFrom, 0)) > store.TriggerWindow
-		if err = t.runDue(ctx, due{timer, stored, removal(stored.Key), key, byTimer + name}, outOfTime); errors.Is(err, errNotDue) {
+		err = t.runDue(ctx, due{timer, stored, t.marker(stored.Key), key, byTimer + name}, outOfTime)
+		if errors.Is(err, errReplaced) {
 			return true // the next attempt finds out what has happened
 		}
 	}
@@ -71,73 +69,77 @@ type due struct {
 
 // runDue runs the op of d. If that fails for good, or isLast is true, it stores a dead letter instead.
 func (h *host) runDue(ctx context.Context, d due, isLast bool) error {
-	d.next = following(d.stored, d.next)
 	endSpan := h.startSpan(&d.Trace, d.key, d.ID, ".", d.Op)
-	isStored, err := h.runOp(ctx, d)
-	if isStored || errors.Is(err, errNotDue) {
+	t := h.dueTask(ctx, d, isLast)
+
+	b, err := h.runTasks(ctx, []task{t})
+	for err == nil && b.failure != nil {
+		demand, lacksSpace := lackOfSpace(b.failure)
+		if !lacksSpace || t.refusal != nil {
+			err = cmp.Or(t.refusal, b.failure)
+			break
+		}
+		t.refusal = h.space.awaitQueued(ctx, demand)
+		b, err = h.runTasks(ctx, []task{t})
+	}
+
+	switch {
+	case errors.Is(err, errReplaced):
 		endSpan(nil)
-		return err
+	case err != nil:
+		endSpan(err)
+	default:
+		endSpan(b.outcomes[0])
+		if b.outcomes[0] != nil {
+			h.log.Warn("timer failed", "key", d.key, "timer", d.by, "cause", b.outcomes[0])
+		}
 	}
-	endSpan(err)
-	if err == nil { // the record needs no new revision
-		return h.write(ctx, d.next)
-	}
-	e := wire.AsError(h.explain(d.key, err, true))
-	if e.Retryable() && !isLast {
-		return e
-	}
-	h.log.Warn("timer failed", "key", d.key, "timer", d.by, "cause", e)
-	failure := &core.Failure{Code: e.Code, Message: strings.Replace(d.by, ":", " ", 1) + ": " + e.Message}
-	return h.enqueue(ctx, []core.Message{h.def.To(core.Message{ID: d.ID, Body: d.Body, Created: d.Due, Failure: failure}, d.Op, d.key)}, d.next)
+	return err
 }
 
-// runOp runs the op of d, and reports whether it has stored a change together with d.next.
-func (h *host) runOp(ctx context.Context, d due) (isStored bool, err error) {
-	op := h.def.Ops[d.Op]
-	switch {
-	case op == nil || op.Kind == core.ReadOnly:
-		return false, errOtherBuild("has no op %s that changes a record", d.Op)
-	case d.Hops > wire.HopsMax:
-		return false, wire.Errorf(wire.HopLimitExceeded, "a chain of more than %d sends and immediate timers led to this one; check the function for a loop", wire.HopsMax)
+func (h *host) dueTask(ctx context.Context, d due, isLast bool) task {
+	t := task{
+		stored: d.stored, origin: store.Origin{By: d.by, Cause: d.ID, Hops: d.Hops, Trace: d.Trace},
+		in: core.Input{Key: d.key, ID: runID(d.ID), Hops: d.Hops, Trace: d.Trace}, body: d.Body,
 	}
-	if err := op.Check(d.Body); err != nil {
-		return false, errOtherBuild("rejects the request for %s: %s", d.Op, wire.AsError(err).Message)
+	if op := h.def.Ops[d.Op]; op != nil && op.Kind != core.ReadOnly {
+		t.op = op
 	}
-	in := core.Input{Key: d.key, ID: runID(d.ID), Hops: d.Hops, Trace: d.Trace}
+	t.refusal = checkTask(t.op, d.Op, (*core.Op).Check, d.Body, d.Hops)
+
 	if !strings.HasPrefix(d.by, byTimer) {
 		// A late tick stands for all that are due. The next tick identifies the latest of them.
 		h.loadSeed(ctx)
-		in.ID = h.seededID(string(d.next.Value))
+		t.in.ID = h.seededID(string(d.next.Value))
 	}
-	origin, runs := store.Origin{By: d.by, Cause: d.ID, Hops: d.Hops, Trace: d.Trace}, 0
-	result, err := h.records.UpdateAlone(ctx, wire.EscapeKey(d.key), origin, func(record *core.Record, at store.Position) (v store.Decision, err error) {
-		// A conflict may have been on the timer, in which case no further attempt could succeed.
-		if runs++; runs > 1 {
-			if current, err := store.Read(ctx, h.bucket, d.stored.Key); err != nil || current.Revision != d.stored.Revision {
-				return v, cmp.Or(err, errNotDue)
-			}
-		}
-		out, now, err := h.run(op, in, *record, at.Time, d.Body)
+
+	t.settle = func(_ []byte, err error) ([]store.Entry, error) {
+		next := following(d.stored, d.next)
 		if err == nil {
-			v, err = h.apply(record, d.key, now, out)
+			return []store.Entry{next}, nil
 		}
-		if i := slices.IndexFunc(v.With, func(e store.Entry) bool { return e.Key == d.stored.Key }); i >= 0 {
-			v.With[i] = following(d.stored, v.With[i]) // the handler has set or cancelled the timer
-		} else {
-			v.With = append(v.With, d.next)
+
+		e := wire.AsError(err)
+		if e.Retryable() && !isLast {
+			return nil, e
 		}
-		return v, err
-	})
-	if err == nil && result.Changed {
-		h.wrote(result.Revision)
+		failure := &core.Failure{Code: e.Code, Message: strings.Replace(d.by, ":", " ", 1) + ": " + e.Message}
+		letter := h.def.To(core.Message{ID: d.ID, Body: d.Body, Created: d.Due, Failure: failure}, d.Op, d.key)
+		entry, err := outboxEntry([]core.Message{letter})
+		return []store.Entry{next, entry}, err
 	}
-	return err == nil && result.Changed, err
+	return t
 }
 
-// errOtherBuild is the error for work that another build of the function has stored. It is retryable,
-// because that build may run beside this one, or replace it.
-func errOtherBuild(format string, args ...any) *wire.Error {
-	return wire.Errorf(wire.Unavailable, "this build "+format, args...)
+// marker returns the entry that removes a timer which fires. A single server syncs its disk for each marker
+// that expires, and stores nothing meanwhile, so those of a backlog expire over a longer time.
+func (t *timers) marker(key string) store.Entry {
+	const spacing, maxSpread = 100 * time.Millisecond, time.Hour
+
+	e := removal(key)
+	spread := min(time.Duration(t.firing.Len())*spacing, maxSpread)
+	e.TTL += rand.N(spread + 1).Truncate(time.Second)
+	return e
 }
 
 // drop removes a timer, unless it has changed, and adds messages to the outbox in the same write.

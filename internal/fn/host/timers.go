@@ -9,6 +9,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/fn/core"
+	"muster/internal/lanes"
 	"muster/runtime/backoff"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -24,7 +25,6 @@ const (
 	markerTTL = time.Minute
 	// standbyDelay is how long the other replicas leave a due timer to the preferred writer.
 	standbyDelay = 30 * time.Second
-	maxFiring    = 128 // records whose timers fire concurrently
 	// pageTimeout is how long a load stalls if the registry's consumer is on a server that has died.
 	pageTimeout = 2 * time.Second
 )
@@ -68,33 +68,35 @@ func following(stored wire.Revision, e store.Entry) store.Entry {
 type timers struct {
 	*host
 	written chan struct{} // this replica may have written a timer
-	changed chan struct{} // the queue has changed, or a record has finished firing
+	changed chan struct{} // the queue has changed
 	loaded  atomic.Bool   // the queue has caught up with the bucket since this replica started
 
 	// Only loadPage uses these fields.
 	pageFailures int       // consecutive requests to the registry that got no timers
 	nextPage     time.Time // no request is sent before this time
 
+	// firing holds the timers that are due. Each is the author of its change, and so needs its own write.
+	firing *lanes.Runner[*waiting]
+
 	mu    sync.Mutex
 	queue timerQueue
-	// firing holds the due timers of each record that has a goroutine. One record's timers fire one
-	// at a time, so that they delay neither other records nor its own requests for long.
-	firing map[string][]*waiting
+	// lateFiredAt is when another replica last removed a timer that was long overdue.
+	lateFiredAt time.Time
 }
 
 func newTimers(h *host) *timers {
-	return &timers{host: h, written: make(chan struct{}, 1), changed: make(chan struct{}, 1), firing: map[string][]*waiting{}}
+	t := &timers{host: h, written: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+	limits := lanes.Records
+	limits.Batch = 1
+	t.firing = lanes.NewRunner(limits, t.takeTurn)
+	return t
 }
 
 // count returns the number of timers that have not fired yet.
 func (t *timers) count() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n := len(t.queue.byKey)
-	for _, due := range t.firing {
-		n += len(due)
-	}
-	return n
+	return len(t.queue.byKey) + t.firing.Len()
 }
 
 // follow keeps the queue up to date with the bucket until ctx ends.
@@ -138,7 +140,12 @@ func (t *timers) update(changes ...custom.TimerChange) {
 	defer signal(t.changed)
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
+	late := t.now().Add(-standbyDelay / 2).UnixMilli()
 	for _, c := range changes {
+		if w := t.queue.byKey[c.Key]; w != nil && w.due < late {
+			t.lateFiredAt = time.Now()
+		}
 		if c.Removed {
 			t.queue.remove(c.Key)
 		} else {
@@ -157,8 +164,9 @@ func (t *timers) check() spec.Check {
 
 // run fires the due timers until ctx ends.
 func (t *timers) run(ctx context.Context) {
-	var goroutines sync.WaitGroup
-	defer goroutines.Wait()
+	defer t.scheduler.turns.Go(t.firing.Wait)
+	defer t.firing.Stop()
+
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	for {
@@ -168,51 +176,62 @@ func (t *timers) run(ctx context.Context) {
 		case <-t.changed:
 		case <-pause.C:
 		}
-		pause.Reset(t.startDue(func(key string) { goroutines.Go(func() { t.fireAll(ctx, key) }) }))
+		pause.Reset(t.startDue())
 	}
 }
 
-// startDue moves the due timers to t.firing, and calls start for each record that is new there. It
-// returns how long to wait until the next call.
-func (t *timers) startDue(start func(key string)) time.Duration {
+// startDue moves the due timers to t.firing, and returns how long to wait until the next call.
+func (t *timers) startDue() time.Duration {
 	const maxWait = 2 * pollInterval // after which this replica may have become the preferred writer
-	now := t.now()
-	if !t.preferred.Load() {
-		now = now.Add(-standbyDelay)
+	if t.bucket.Usable() != nil {
+		return maxWait
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for len(t.firing) < maxFiring && t.bucket.Usable() == nil {
-		w, wait := t.queue.popDue(now, maxWait)
+	for horizon := t.horizon(); ; {
+		w, wait := t.queue.popDue(horizon, maxWait)
 		if w == nil {
 			return wait
 		}
 		key, _ := splitTimerKey(w.key)
-		due, isFiring := t.firing[key]
-		if t.firing[key] = append(due, w); !isFiring {
-			start(key)
-		}
+		t.firing.Add(key, &lanes.Item[*waiting]{Value: w}, time.Time{})
 	}
-	return maxWait
 }
 
-// fireAll fires the due timers of one record.
-func (t *timers) fireAll(ctx context.Context, key string) {
-	defer signal(t.changed)
-	for {
-		t.mu.Lock()
-		due := t.firing[key]
-		if len(due) == 0 || ctx.Err() != nil {
-			delete(t.firing, key)
-			t.mu.Unlock()
-			return
-		}
-		t.firing[key] = due[1:]
-		t.mu.Unlock()
-		if w := due[0]; t.fire(ctx, w) {
-			t.retryLater(w)
-		}
+// horizon returns the time up to which this replica fires timers. It needs t.mu.
+func (t *timers) horizon() time.Time {
+	switch {
+	case t.preferred.Load():
+		return t.now()
+	case time.Since(t.lateFiredAt) < standbyDelay: // the preferred writer is working off a backlog
+		return time.UnixMilli(0)
 	}
+	return t.now().Add(-standbyDelay)
+}
+
+func (t *timers) takeTurn(_ string, due []*waiting) lanes.Result {
+	w := due[0]
+	if !t.leaveToPreferred(w) && t.fire(t.scheduler.turnsCtx, w) {
+		t.retryLater(w)
+		signal(t.changed)
+	}
+	return lanes.Result{Finished: 1}
+}
+
+// leaveToPreferred returns a timer to the queue if this replica has lost its role while the timer waited for
+// its turn, and reports whether it has.
+func (t *timers) leaveToPreferred(w *waiting) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.preferred.Load() || w.due <= t.horizon().UnixMilli() {
+		return false
+	}
+	if t.queue.byKey[w.key] == nil {
+		t.queue.put(w)
+	}
+	return true
 }
 
 // retryLater returns a timer to the queue, unless it has been replaced there.

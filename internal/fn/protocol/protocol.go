@@ -81,11 +81,12 @@ type Error struct {
 
 // Kinds of actions.
 const (
-	DoSend   = "send"
-	DoTimer  = "timer"
-	DoCancel = "cancel"
-	DoFetch  = "fetch"
-	DoDelete = "delete"
+	DoSend        = "send"
+	DoSendOrdered = "send_ordered" // not a field of a send, which released nodes would ignore
+	DoTimer       = "timer"
+	DoCancel      = "cancel"
+	DoFetch       = "fetch"
+	DoDelete      = "delete"
 )
 
 // Action is one thing that a handler asks for.

@@ -116,6 +116,12 @@
     actions += (actions && ",") + encoded;
   }
 
+  /** @param {string} action @returns {Call["send"]} */
+  function sender(action) {
+    return (op, body, key, result, failure) =>
+      add({ do: action, op: text(op, "the op"), body, keys: [key].flat().map((k) => text(k, "the key of a send")), ...replyTo(result, failure) });
+  }
+
   /** @type {Call} */
   const call = {
     get key() { return request.key; },
@@ -125,8 +131,8 @@
     get time() { return new Date(request.time); },
     error: (code, message) => new Refusal(code, message ?? code),
     invalid: (field, message) => new Refusal("InvalidRequest", `field ${field} ${message}`, String(field)),
-    send: (op, body, key, result, failure) =>
-      add({ do: "send", op: text(op, "the op"), body, keys: [key].flat().map((k) => text(k, "the key of a send")), ...replyTo(result, failure) }),
+    send: sender("send"),
+    sendOrdered: sender("send_ordered"),
     fetch: (url, result, failure) => add({ do: "fetch", body: typeof url === "string" ? { url } : url, ...replyTo(result, failure) }),
     setTimer(name, ms, op, body) {
       if (typeof ms !== "number") throw new TypeError("the delay of a timer must be a number of milliseconds");

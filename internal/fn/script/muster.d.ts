@@ -73,6 +73,8 @@ declare module "muster" {
   export interface Messages {
     /** Requests "FUNCTION.OP", once. Some built-in ops take two keys. */
     send(op: string, body: object, key: string | string[], result?: string, failure?: string): void;
+    /** Like send, but keeps the order through any fault: it waits for this record's earlier ordered sends to the same record. */
+    sendOrdered(op: string, body: object, key: string | string[], result?: string, failure?: string): void;
     /** Makes an HTTP request after the change is stored, at least once. `result` gets a FetchResponse. */
     fetch(request: string | FetchRequest, result?: string, failure?: string): void;
   }

@@ -1,0 +1,80 @@
+package fn_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"muster/internal/custom"
+	"muster/internal/testing/tier"
+	"muster/wire"
+)
+
+// toEachReceiver runs a test with sends from the function work to itself, and to another function.
+func toEachReceiver(t *testing.T, test func(t *testing.T, w *world, name string, sender, receiver *worker)) {
+	for _, name := range []string{"work", "other"} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				sender := newWorker("work", "other.note")
+				receiver := sender
+				if name == "other" {
+					receiver = newWorker(name)
+					start(w, receiver.Function)
+				}
+				test(t, w, name, sender, receiver)
+			})
+		})
+	}
+}
+
+func TestSendsToOneRecordArriveInOrder(t *testing.T) {
+	tier.Slow(t)
+	toEachReceiver(t, func(t *testing.T, w *world, name string, sender, _ *worker) {
+		start(w, sender.Function)
+		start(w, sender.Function)
+		for i := range 60 {
+			w.queue("work.send.from", burst{N: 10, First: 10 * i, Op: name + ".note", To: "to", Bytes: i % 2 * 5000})
+		}
+		if seen := w.awaitCount(name, "to", 600, 20*time.Second).Seen; !slices.IsSorted(seen) {
+			t.Errorf("the order is %v", seen)
+		}
+	})
+}
+
+func TestOnlyOrderedSendsWaitForOneThatFails(t *testing.T) {
+	tier.Slow(t)
+	toEachReceiver(t, func(t *testing.T, w *world, name string, sender, receiver *worker) {
+		receiver.isBlocked.Store(true)
+		receiver.isRejecting.Store(true)
+		first := start(w, sender.Function)
+		w.queue("work.send.from", burst{N: 4, Op: name + ".note", To: "to", Ordered: true})
+		w.queue("work.send.from", burst{N: 1, First: 8, Op: name + ".note", To: "to"})
+		w.awaitCount(name, "to", 1, 3*time.Second)
+
+		first.kill()
+		start(w, sender.Function)
+		w.queue("work.send.another", burst{N: 1, First: 9, Op: name + ".note", To: "to", Ordered: true})
+		w.awaitCount(name, "to", 2, 10*time.Second)
+
+		receiver.isBlocked.Store(false)
+		w.awaitCount(name, "to", 5, 10*time.Second)
+		w.eventually("the rejected send is a dead letter", func() bool { return len(w.deadLetters()) == 1 })
+
+		receiver.isRejecting.Store(false)
+		w.replay(w.deadLetters()[0])
+		if seen := w.awaitCount(name, "to", 6, 5*time.Second).Seen; !slices.Equal(seen, []int{8, 9, 0, 2, 3, 1}) {
+			t.Errorf("the order is %v", seen)
+		}
+	})
+}
+
+func TestDelayedCopyOfARejectedSendIsRejected(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		f := newWorker("work")
+		start(w, f.Function)
+		for _, isRejecting := range []bool{true, false} {
+			f.isRejecting.Store(isRejecting)
+			w.expect(`"TooHigh"`, "work.note.k", `{"n":1}`, wire.HeaderRequestID, "send", custom.HeaderFinal, "true")
+		}
+	})
+}

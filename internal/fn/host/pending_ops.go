@@ -1,0 +1,124 @@
+package host
+
+import (
+	"context"
+
+	"muster/internal/custom"
+	"muster/internal/fn/core"
+	"muster/internal/lanes"
+	"muster/internal/reserve"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// This file has the turn of the pending keys that request the function's own ops.
+
+// maxBusyStalls is how often a lane waits for the guest's processes before its first entry steps aside. A
+// handler can return the same error.
+const maxBusyStalls = 10
+
+// applyTurn runs sends or results for one record.
+func (t *term) applyTurn(ctx context.Context, all []loaded) lanes.Result {
+	t.loadSeed(ctx)
+	tasks := make([]task, len(all))
+	endSpans := make([]func(error), len(all)) // a span that does not end is not exported
+	for i, l := range all {
+		tasks[i], endSpans[i] = t.taskOf(l)
+	}
+
+	b, err := t.runTasks(ctx, tasks)
+	if err != nil {
+		return t.writeFailed(ctx, all, err)
+	}
+
+	for i, outcome := range b.outcomes {
+		endSpans[i](outcome)
+		if outcome != nil && wire.AsError(outcome).Code == wire.Internal {
+			t.log.Error("background work failed", "work", all[i].name(), "key", tasks[i].in.Key, "cause", outcome)
+		}
+	}
+
+	result := lanes.Result{Finished: len(b.outcomes)}
+	if b.failure != nil {
+		endSpans[result.Finished](b.failure)
+		result.Failed = t.stepsAside(ctx, all[result.Finished], b.failure)
+	}
+	return result
+}
+
+// stepsAside handles the failure of a task. It returns false if the task keeps its place in its lane.
+func (t *term) stepsAside(ctx context.Context, l loaded, err error) bool {
+	l.lacks = nil
+	if d, lacksSpace := lackOfSpace(err); lacksSpace {
+		err = t.space.awaitQueued(ctx, d)
+		if err == nil {
+			return false
+		}
+		l.lacks = &d
+		signal(t.lacksSpace)
+	}
+
+	t.failed(l, err)
+	if wire.AsError(err).Code == wire.Busy && l.stalls < maxBusyStalls {
+		t.stall(ctx, l.entry, err)
+		return false
+	}
+	return true
+}
+
+func (t *term) taskOf(l loaded) (_ task, endSpan func(error)) {
+	r := l.Request
+	op, check := t.def.Target(core.Message{Op: r.Op})
+	if op != nil && op.Kind == core.ReadOnly && l.Op != core.JobAwaited {
+		op = nil
+	}
+
+	in := l.Input()
+	in.Key = core.KeyOf(r.Keys[len(r.Keys)-1])
+	if l.Op == core.JobAwaited {
+		endSpan = t.startAwaitedSpan(r, &in)
+	} else {
+		endSpan = t.startSpan(&in.Trace, in.Key, l.ID, ".", r.Op)
+	}
+	l.Trace = in.Trace
+
+	source := custom.Source(t.def.Name)
+	origin := store.Origin{RequestID: wire.TriggerID(source, l.ID), By: wire.ByTrigger + source, Cause: l.ID, Trace: in.Trace, Hops: in.Hops}
+	refusal := checkTask(op, core.OpName(r.Op), check, r.Body, in.Hops)
+	if refusal == nil {
+		in.ID, refusal = t.runIDOf(l, op, origin.RequestID)
+	}
+	if m := t.space.latest.Load(); l.lacks != nil && m != nil && m.rulesOut(*l.lacks) {
+		if full := t.space.errFull(m, *l.lacks); !t.mayRetry(l.Work, full) {
+			refusal = full
+		}
+	}
+
+	settle := func(reply []byte, err error) ([]store.Entry, error) {
+		next := &l.Message // an outcome that is only in memory is stored for its retry
+		switch {
+		case !t.mayRetry(l.Work, err):
+			next = t.sequel(l.Work, reply, err)
+		case l.outcome == nil:
+			return nil, err
+		}
+		entry, err := l.replacedBy(next)
+		return []store.Entry{entry}, err
+	}
+	return task{stored: l.stored(), load: reserve.Load(l.Size), origin: origin, op: op, in: in, body: r.Body, refusal: refusal, settle: settle}, endSpan
+}
+
+// runIDOf returns the id that [host.serve] would give the run if the work were replayed from a dead letter. Its
+// fetches then keep their idempotency keys after a restore.
+func (h *host) runIDOf(l loaded, op *core.Op, requestID string) (string, error) {
+	if op.Kind == core.Private {
+		return runID(l.ID), nil
+	}
+
+	key := wire.TriggerIdempotencyKey(op.Name, l.Request.Keys, requestID)
+	if l.Op == core.JobAwaited {
+		return h.seededID(key), nil
+	}
+	digest, err := op.Digest(l.Body)
+	return h.seededID(key + digest), err
+}

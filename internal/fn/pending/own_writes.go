@@ -1,0 +1,83 @@
+package pending
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"muster/internal/custom"
+	"muster/runtime/store"
+	"muster/wire"
+)
+
+// Limits of [OwnWrites]. What it has dropped is read from the bucket.
+const (
+	maxOwnWrites     = 4096
+	maxOwnWriteBytes = 8 << 20
+)
+
+// OwnWrites remembers a replica's latest writes to its bucket. While no other replica writes, their revisions
+// have no gaps, so the holder of the lease learns of each pending key in order and without a read. The zero
+// value is ready, and safe for concurrent use.
+type OwnWrites struct {
+	mu     sync.Mutex
+	writes []write // by revision
+	bytes  int
+}
+
+type write struct {
+	first, last uint64
+	pending     []wire.Revision
+	bytes       int
+}
+
+// IsKey reports whether an entry is for a pending key.
+func IsKey(e store.Entry) bool { return strings.HasPrefix(e.Key, custom.PendingPrefix) }
+
+// Add records entries that were stored up to the revision last.
+func (o *OwnWrites) Add(entries []store.Entry, last uint64, now time.Time) {
+	w := write{first: last + 1 - uint64(len(entries)), last: last}
+	for i, e := range entries {
+		if IsKey(e) {
+			w.pending = append(w.pending, wire.Revision{Key: e.Key, Revision: w.first + uint64(i), Value: e.Value, Marker: e.Value == nil, Time: now})
+			w.bytes += len(e.Key) + len(e.Value)
+		}
+	}
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	i, _ := slices.BinarySearchFunc(o.writes, last, func(w write, last uint64) int { return cmp.Compare(w.last, last) })
+	o.writes = slices.Insert(o.writes, i, w)
+	o.bytes += w.bytes
+	for len(o.writes) > maxOwnWrites || o.bytes > maxOwnWriteBytes {
+		o.dropFirst()
+	}
+}
+
+// Take returns the revisions of pending keys in the range (after, through]. The range ends before the first
+// revision that it does not know. hasMore means that later writes have pending keys.
+func (o *OwnWrites) Take(after uint64) (revisions []wire.Revision, through uint64, hasMore bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	through = after
+	for len(o.writes) > 0 && o.writes[0].first <= through+1 {
+		for _, r := range o.writes[0].pending {
+			if r.Revision > through {
+				revisions = append(revisions, r)
+			}
+		}
+		through = max(through, o.writes[0].last)
+		o.dropFirst()
+	}
+	return revisions, through, o.bytes > 0
+}
+
+func (o *OwnWrites) dropFirst() {
+	o.bytes -= o.writes[0].bytes
+	o.writes[0] = write{}
+	o.writes = o.writes[1:]
+}
