@@ -107,7 +107,7 @@ linters:
         path: _test\.go$
       - linters: [forbidigo]
         text: '\[pure\]'
-        path-except: ^functions/([^/]+/(internal/)?machine/.+\.go|(file|secret)/record\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^internal/fn/(core|budget/fair)/|^functions/registry/(entry|cursor)\.go$|^internal/server/users/(directory|rules|access)\.go$|^edge/hive/internal/plan/|^internal/(fleet|deployment)/|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
+        path-except: ^functions/([^/]+/(internal/)?machine/.+\.go|(file|secret)/record\.go|[^/]+/quorum/.+\.go|join/rackconfig/.+\.go|declare/(change|undo_plan)\.go)$|^runtime/store/internal/pacer/|^internal/fn/pending/|^internal/lanes/(queue|window|retries)\.go$|^internal/fn/(core|budget/fair)/|^functions/registry/(entry|cursor)\.go$|^internal/server/users/(directory|rules|access)\.go$|^edge/hive/internal/plan/|^internal/(fleet|deployment)/|^edge/sled/(state|validate|epochs|lifecycle|distribution|trial)\.go$
       # These tables call the state machine only to reach a state.
       - linters: [errcheck]
         path: ^functions/join/machine/machine_test\.go$
