@@ -228,11 +228,10 @@ func (w *indexer) write(ctx context.Context, root indexRoot, nodes map[string]ke
 	entries = append(entries, following(wire.Revision{Revision: root.revision}, replacement(indexRootKey, value)))
 
 	// The owner of a full bucket needs the list to find records to delete.
-	need := demand{percent: reserve.DeletePercent}
-	for _, e := range entries {
-		need.bytes += int64(len(e.Value) + entryOverhead)
-	}
-	for w.space.claim(need) != nil {
+	need := reserve.Demand{Amount: amountOf(entries), Deletes: true}
+	room := &spaceClaim{space: w.space}
+	defer room.end(true)
+	for room.add(need, 0) != nil {
 		if err := w.space.await(ctx, need); err != nil {
 			return 0, err
 		}

@@ -1,8 +1,10 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -25,6 +27,9 @@ const (
 	// and otherwise after saveIdle.
 	saveMoved = 5 * time.Second
 	saveIdle  = 10 * time.Minute
+	// headerExact marks a cursor whose writer stores no sends ahead of it. After any other cursor, the outbox may
+	// have had some sends of the next page, so that page must use the outbox too.
+	headerExact = "Muster-Exact"
 )
 
 // reaction reads one kind of events from the registry, and passes them to the function's reaction.
@@ -36,8 +41,8 @@ type reaction struct {
 	cursor   *custom.Cursor // nil if it must be read from the bucket
 	revision uint64         // of the stored cursor
 	savedSeq uint64
+	isExact  bool // see headerExact
 	savedAt  time.Time
-	limit    int // of the events in the next page; 0 for any number
 }
 
 // check fails until the reaction has its starting point, because earlier changes never reach it.
@@ -83,6 +88,7 @@ func (r *reaction) load(ctx context.Context) error {
 		return err
 	}
 	r.revision, r.savedAt = stored.Revision, time.Now()
+	r.isExact = stored.First(headerExact) != ""
 	if stored.Absent() {
 		page, err := r.read(ctx, custom.EventQuery{})
 		if err != nil {
@@ -114,9 +120,12 @@ func (r *reaction) save(ctx context.Context, cursor custom.Cursor, entries []sto
 		return err
 	}
 	r.cursor = nil
-	r.revision, err = r.writeRevision(ctx, append(entries, store.Entry{
-		Key: cursorPrefix + r.kind, Value: value, Follows: r.revision, Header: map[string][]string{wire.HeaderRollup: {wire.RollupSubject}},
-	}))
+	entry := following(wire.Revision{Revision: r.revision}, replacement(cursorPrefix+r.kind, value))
+	r.isExact = r.lacksPendingKeys() == nil
+	if r.isExact {
+		entry.Header[headerExact] = []string{"true"}
+	}
+	r.revision, err = r.writeRevision(ctx, append(entries, entry))
 	if _, isConflict := errors.AsType[*store.Conflict](err); isConflict {
 		return wire.Errorf(wire.Contended, "another replica has moved the cursor")
 	} else if err == nil {
@@ -133,11 +142,11 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 		}
 	}
 
-	lack := r.lacksPendingKeys()
-	if lack != nil {
-		r.limit = 0
+	hasPendingKeys := r.lacksPendingKeys() == nil
+	if r.isExact && !hasPendingKeys {
+		return false, r.save(ctx, *r.cursor, nil)
 	}
-	page, err := r.read(ctx, custom.EventQuery{After: r.cursor, Limit: r.limit})
+	page, err := r.read(ctx, custom.EventQuery{After: r.cursor})
 	if err != nil {
 		return false, err
 	}
@@ -154,7 +163,10 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 	room := &spaceClaim{space: r.space}
 	defer func() { room.end(err == nil) }()
 	for i, e := range page.Events {
-		added, err := r.react(e, lack)
+		added, err := r.react(e)
+		if errors.Is(err, errInexactCursor) && hasPendingKeys { // no earlier attempt has got past this event
+			return r.saveAfter(ctx, page.Events[:i], entries)
+		}
 		if err != nil {
 			return false, err
 		}
@@ -167,10 +179,8 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 		case i == 0:
 			err := r.space.await(ctx, d)
 			return err == nil, err
-		case lack == nil: // pending keys must be written with their cursor, so the page has to be shorter
-			r.limit = i
-			room.reset()
-			return true, nil
+		case r.isExact: // pending keys must be written with their cursor, so the page has to be shorter
+			return r.saveAfter(ctx, page.Events[:i], entries)
 		case len(entries) > 0: // the outbox may get ahead of the cursor, because the ids identify a repeat
 			if err := r.write(ctx, entries...); err != nil {
 				return false, err
@@ -179,11 +189,8 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 		}
 		entries = append(entries, added...)
 	}
-	if len(page.Events) == r.limit && len(entries) < batchEntries/2 && amountOf(entries).Bytes < batchBytes/2 {
-		r.limit *= 2
-	}
 
-	if unsaved := time.Since(r.savedAt); len(entries) > 0 || unsaved > saveIdle || unsaved > saveMoved && page.Cursor.Seq != r.savedSeq {
+	if unsaved := time.Since(r.savedAt); len(entries) > 0 || r.isExact != hasPendingKeys || unsaved > saveIdle || unsaved > saveMoved && page.Cursor.Seq != r.savedSeq {
 		err = r.save(ctx, page.Cursor, entries)
 	} else {
 		r.cursor = &page.Cursor
@@ -191,15 +198,34 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 	return page.More && err == nil, err
 }
 
+var errInexactCursor = wire.Errorf(wire.Unavailable, "the reaction still uses the outbox")
+
+// saveAfter stores the entries of a page's first events, with the cursor that follows those. Only the registry
+// knows that cursor.
+func (r *reaction) saveAfter(ctx context.Context, events []custom.Event, entries []store.Entry) (more bool, err error) {
+	page := custom.EventPage{Cursor: *r.cursor}
+	if len(events) > 0 {
+		page, err = r.read(ctx, custom.EventQuery{After: r.cursor, Limit: len(events)})
+	}
+	if err == nil && slices.EqualFunc(page.Events, events, func(a, b custom.Event) bool { return a.ID == b.ID }) {
+		err = r.save(ctx, page.Cursor, entries)
+	}
+	return err == nil, err
+}
+
 // react returns the entries with the messages of the reaction to e. If the reaction fails, they hold a dead
-// letter, so that one bad event blocks no other. lack is as for [host.messageEntries].
-func (r *reaction) react(e custom.Event, lack error) (entries []store.Entry, err error) {
+// letter, so that one bad event blocks no other.
+func (r *reaction) react(e custom.Event) (entries []store.Entry, err error) {
 	in := core.Input{Key: core.KeyOf(e.Key), ID: e.ID, Time: r.now(), Hops: e.Hops, Trace: e.Trace}
 	var messages []core.Message
 	if err = wire.Errorf(wire.CorruptRecord, "%s", e.Error); e.Error == "" {
 		messages, err = r.runReaction(in, e.Transition)
 	}
 	if err == nil {
+		var lack error
+		if !r.isExact {
+			lack = cmp.Or[error](r.lacksPendingKeys(), errInexactCursor)
+		}
 		entries, err = r.messageEntries(messages, lack)
 		if err == nil || wire.AsError(err).Retryable() {
 			return entries, err

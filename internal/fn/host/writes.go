@@ -27,7 +27,7 @@ func (h *host) messageEntries(messages []core.Message, lack error) ([]store.Entr
 	case len(messages) == 0:
 		return nil, nil
 	case lack != nil && slices.ContainsFunc(messages, func(m core.Message) bool { return m.Ordered }):
-		return nil, wire.Errorf(wire.Unavailable, "cannot make an ordered send: %s", wire.AsError(lack).Message)
+		return nil, wire.Errorf(wire.Unavailable, "cannot make an ordered send: %s", wire.AsError(lack).Message).With("reason", wire.LevelTooLow).Because(lack)
 	case lack != nil:
 		entry, err := outboxEntry(messages)
 		return []store.Entry{entry}, err
