@@ -33,7 +33,7 @@ func (p *process) watch(report func(memory int64, isHeavy bool) (niceness int)) 
 
 		hasChanged := current != m.phase || u.cpu != m.last.cpu || u.resident != m.last.resident
 		isIdle = !hasChanged && current.isOver.Load()
-		u.isStarved = !hasChanged && !isIdle && isRunnable(pid)
+		u.isStarved = m.stalled > current.stall/2 && isRunnable(pid) // which reads a file for each thread
 
 		if p.violation() == nil {
 			graceEnds = u.cpu + interruptGrace
