@@ -157,13 +157,14 @@ func TestWeigher(t *testing.T) {
 		ms      time.Duration
 		isHeavy bool
 	}{
-		{starting, 1, 500, false},
-		{starting, 1, 1100, true},
-		{handling, 2, 1100, false},
-		{handling, 500, 1300, false},
-		{handling, 502, 1400, true},
-		{handling, 505, 1410, true},
-		{handling, 530, 1420, false},
+		{compiling, 0, 2000, false},
+		{starting, 1, 2500, false},
+		{starting, 1, 3100, true},
+		{handling, 2, 3100, false},
+		{handling, 500, 3300, false},
+		{handling, 502, 3400, true},
+		{handling, 505, 3410, true},
+		{handling, 530, 3420, false},
 	} {
 		if w.weigh(&phase{limits: c.limits, seq: c.seq}, c.ms*time.Millisecond) != c.isHeavy {
 			t.Errorf("sample %d is misjudged", i)

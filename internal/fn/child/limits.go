@@ -105,14 +105,18 @@ const (
 // weigher tells from the samples of one process whether it is heavy.
 type weigher struct {
 	isHeavy bool
-	seq     uint64 // and cpu, at the start of the current measurement; 0 before the first
-	cpu     time.Duration
+
+	// The start of the current measurement. seq is 0 before the first request.
+	seq uint64
+	cpu time.Duration
 }
 
 func (w *weigher) weigh(current *phase, cpu time.Duration) (isHeavy bool) {
 	switch {
+	case current.limits == compiling: // few run at once, and loops must not hold up a deployment
+		w.cpu = cpu
 	case current.limits != handling:
-		return cpu > heavyStart
+		return cpu-w.cpu > heavyStart
 	case w.seq == 0, current.seq-w.seq >= lightAfter:
 		*w = weigher{false, current.seq, cpu}
 	case cpu-w.cpu >= heavyAfter:
