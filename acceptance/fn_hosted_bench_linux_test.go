@@ -66,3 +66,58 @@ func BenchmarkIdleFunctions(b *testing.B) {
 		})
 	}
 }
+
+// coresDuring returns the percentage of a core that each node and its children use while work runs.
+func (c *serverCluster) coresDuring(work func()) []float64 {
+	before := make([]time.Duration, len(c.nodes))
+	for i, n := range c.nodes {
+		before[i], _ = processUsage(n.cmd.Process.Pid)
+	}
+
+	began := time.Now()
+	work()
+	elapsed := time.Since(began)
+
+	percents := make([]float64, len(c.nodes))
+	for i, n := range c.nodes {
+		cpu, _ := processUsage(n.cmd.Process.Pid)
+		percents[i] = 100 * (cpu - before[i]).Seconds() / elapsed.Seconds()
+	}
+	return percents
+}
+
+// BenchmarkManyFunctions measures what 30 functions add to each node if each is called every 13 s, which is
+// too often for it to become idle. Run it with -benchtime 1x.
+func BenchmarkManyFunctions(b *testing.B) {
+	const functions, period = 30, 13 * time.Second
+	for _, size := range []int{1, 3} {
+		b.Run(fmt.Sprint("nodes=", size), func(b *testing.B) {
+			c := startServerCluster(b, size)
+			nc := c.connect(c.login("operator"))
+			<-time.After(5 * time.Second)
+			empty := c.coresDuring(func() { <-time.After(period) })
+
+			for i := range functions {
+				c.asAdmin("function", "deploy", c.writeFile("index.js", counterSource(fmt.Sprint("f", i), 1, "")))
+			}
+			tick := time.Tick(period / functions)
+			call := func(rounds int) {
+				for i := range rounds * functions {
+					<-tick
+					addOnce(b, nc, fmt.Sprint("f", i%functions), "k")
+				}
+			}
+			call(2)
+			loaded := c.coresDuring(func() { call(3) })
+
+			var sum, most float64
+			for i := range loaded {
+				added := loaded[i] - empty[i]
+				sum += added
+				most = max(most, added)
+			}
+			b.ReportMetric(sum/float64(size), "mean-added-%core")
+			b.ReportMetric(most, "most-added-%core")
+		})
+	}
+}

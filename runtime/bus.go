@@ -46,6 +46,9 @@ type Options struct {
 	// NATS server does not limit subscriptions.
 	Hosted bool
 
+	// Placement, if set, returns the node's current part in running a hosted function. It must not block.
+	Placement func() steer.Placement
+
 	// Disk, if set, returns the state of the disk of the NATS server in this process, for the
 	// replica's health report.
 	Disk func() health.Disk
@@ -96,6 +99,9 @@ func Connect(o Options) (*Bus, error) {
 	b := &Bus{id: nuid.Next(), build: o.Build, version: o.Version, tracer: o.Tracer, disk: o.Disk, router: o.Router, admit: o.Admit, observe: o.Observe, served: map[string]*Service{}}
 	l := link.New(o.Log, b.connectionChanged)
 	l.Custom = o.Custom
+	if o.Placement != nil {
+		l.Placement = o.Placement
+	}
 	b.link, b.account = l, kv.NewAccount(l, o.Replicas)
 	b.budget.link, b.budget.dial, b.budget.name = l, o.Dial, o.Name+" (limit check)"
 	b.budget.isHosted = o.Hosted

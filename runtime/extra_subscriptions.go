@@ -161,6 +161,7 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 		if n := e.overloads.Load(); n != overloads {
 			election, overloads = election.Busy(now()), n // an overloaded preferred writer sheds its extra subscriptions
 		}
+		election = election.Placed(l.Placement())
 		var decision holder.Actions
 		election, decision = election.Tick(now()) // runs the election
 		if decision.Say != nil {                  // a heartbeat is due
@@ -171,6 +172,9 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 			}
 		}
 		desired := decision.Shares
+		if l.Placement().Light {
+			desired = 0
+		}
 		if desired > 0 && len(e.ops) > 0 {
 			desired = min(desired, e.service.bus.budget.limit(func() { syncx.Signal(e.measured) }))
 		}

@@ -39,6 +39,10 @@ func (r *registry) storageOps() []runtime.Op {
 // afterReport creates the storage that a replica lacks, and grows it for replicas that cannot request
 // that. Only such a replica reports that it is new.
 func (r *registry) afterReport(ctx context.Context, function string, req *runtime.Request[custom.Report]) error {
+	if req.Body.Replica == custom.HostedReplica && !req.Body.Unready {
+		return nil // it has its storage, and requests growth itself
+	}
+
 	want := growOnDemand
 	if req.Body.New {
 		want = growAtOnce(function)

@@ -23,6 +23,12 @@ type Query struct {
 	Revision uint64 `json:"revision,omitzero"`
 	// Logs, if not nil, asks for the log of the one function instead.
 	Logs *wire.FunctionLogQuery `json:"logs,omitzero"`
+
+	// Claims asks for [Answer.Claims].
+	Claims bool `json:"claims,omitzero"`
+	// Triggered comes with Claims, and names functions whose triggers wait. Only the node that leads a
+	// function's consumer sees those, and another node may run the function.
+	Triggered []string `json:"triggered,omitempty"`
 }
 
 // Answer is the reply of one node.
@@ -34,6 +40,8 @@ type Answer struct {
 
 	Functions map[string]NodeState   `json:"functions,omitempty"`
 	Lines     []wire.FunctionLogLine `json:"lines,omitempty"`
+	// Claims are the sorted names of the functions whose background work the node does for all nodes.
+	Claims []string `json:"claims,omitempty"`
 }
 
 // NodeState is the state of a function on a node.

@@ -3,12 +3,15 @@ package holder
 import (
 	"maps"
 	"time"
+
+	"muster/internal/steer"
 )
 
 // This file elects the holder, which makes many extra subscriptions ("shares") to the NATS queue
 // group of each op. NATS picks a subscription at random, so the holder receives nearly all writes
 // and replicas rarely conflict over a KV key. Replicas exchange heartbeats. If there is no holder,
-// the live replica with the lowest id takes over.
+// the live replica with the lowest id takes over. Among the replicas of a hosted function, the one in the
+// node that leads its bucket takes over even from a live holder.
 
 // Heartbeat intervals and timeouts. All times in this package come from a clock that pauses while
 // the process is stalled, so that a replica does not mistake its own stall for the silence of its
@@ -53,6 +56,7 @@ type Heartbeat struct {
 	Holds  bool   `json:"holds,omitzero"`  // the sender is the holder
 	Shares int    `json:"shares,omitzero"` // the sender's number of extra subscriptions per operation
 	Bye    bool   `json:"bye,omitzero"`    // the sender is shutting down
+	Leads  bool   `json:"leads,omitzero"`  // the sender's node leads the function's bucket
 }
 
 // outranks reports whether s remains the holder when both s and other claim the role.
@@ -74,6 +78,7 @@ type Replica struct {
 	lostHolders   map[string]peer // holders that went silent and may still have subscriptions
 	busyUntil     time.Duration   // no extra subscriptions until this time
 	nextHeartbeat time.Duration   // when to send the next heartbeat
+	placement     steer.Placement
 }
 
 // peer is the latest heartbeat of another replica and the time it was received.
@@ -123,6 +128,13 @@ func (r Replica) Busy(now time.Duration) Replica {
 	return r
 }
 
+// Placed records the node's part in running a hosted function. A replica that defers to another node
+// neither becomes the holder nor helps.
+func (r Replica) Placed(p steer.Placement) Replica {
+	r.placement = p
+	return r
+}
+
 // Reconnected records a reconnect to NATS. It forgets all peers and restarts the holder timeout, because
 // heartbeats may have been missed while the connection was down.
 func (r Replica) Reconnected(now time.Duration) Replica {
@@ -157,13 +169,18 @@ func (r Replica) Tick(now time.Duration) (Replica, Actions) {
 	}
 	before := r.heartbeat(now)
 	switch {
+	case r.placement.Defers:
+		r.holds = false
+	case r.placement.Leads && !holder.Leads && now >= r.busyUntil:
+		r.holds = len(r.peers) > 0 || len(r.lostHolders) > 0
 	case r.holds:
 		r.holds = holder.ID == "" || before.outranks(holder)
 	case holder.ID == "" && (len(r.peers) > 0 || len(r.lostHolders) > 0) && hasLowestID && now-r.holderSeen >= holderTimeout:
 		r.holds = true
 	}
 	heartbeat := r.heartbeat(now)
-	do := Actions{Shares: heartbeat.Shares, Wait: holderInterval, Helps: r.holds || holder.Shares == 0}
+	helps := r.holds || holder.Shares == 0 && !r.placement.Defers
+	do := Actions{Shares: heartbeat.Shares, Wait: holderInterval, Helps: helps}
 	if heartbeat != before || now >= r.nextHeartbeat {
 		do.Say, r.nextHeartbeat = &heartbeat, now+peerInterval
 		if r.holds {
@@ -191,7 +208,7 @@ func withoutPeer(peers map[string]peer, id string) map[string]peer {
 
 // heartbeat returns the heartbeat that describes r at now.
 func (r Replica) heartbeat(now time.Duration) Heartbeat {
-	s := Heartbeat{ID: r.id, Holds: r.holds}
+	s := Heartbeat{ID: r.id, Holds: r.holds, Leads: r.placement.Leads}
 	if r.holds && now >= r.busyUntil {
 		s.Shares = baseShares
 		if len(r.peers)+1 >= largeGroup {
@@ -200,8 +217,22 @@ func (r Replica) heartbeat(now time.Duration) Heartbeat {
 		for _, lost := range r.lostHolders {
 			s.Shares = max(s.Shares, min(lost.Shares*takeoverShares/baseShares, maxShares))
 		}
+		if s.Leads {
+			s.Shares = r.outbid(s.Shares)
+		}
 	}
 	return s
+}
+
+// outbid returns a number above both shares and those of the peers that do not lead. Such a peer then
+// yields, even if its release knows nothing of leaders.
+func (r Replica) outbid(shares int) int {
+	for _, p := range r.peers {
+		if !p.Leads {
+			shares = max(shares, p.Shares)
+		}
+	}
+	return shares + 1
 }
 
 // FinalHeartbeat returns the heartbeat to send at shutdown.

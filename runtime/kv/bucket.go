@@ -28,6 +28,7 @@ import (
 const (
 	pollInterval        = 500 * time.Millisecond
 	pollIntervalFailing = 250 * time.Millisecond
+	pollIntervalQuiet   = time.Second     // for a hosted function with little work; a poll renews leaderUntil by 2 to 3 s
 	pollIntervalDenied  = 2 * time.Second // while permission is denied; the server logs every violation
 )
 
@@ -99,6 +100,9 @@ func (k *Bucket) monitor() {
 		}
 		if current.err != nil || current.inconclusive {
 			return pollIntervalFailing
+		}
+		if k.account.link.Placement().Quiet {
+			return pollIntervalQuiet
 		}
 		return pollInterval
 	})

@@ -38,8 +38,11 @@ type streamState struct {
 	clustered bool // the stream has other replicas that could become its leader
 }
 
-// streamPollInterval is the time between polls of a healthy stream.
-const streamPollInterval = time.Second
+// Intervals between polls of a healthy stream.
+const (
+	streamPollInterval      = time.Second
+	streamPollIntervalQuiet = 5 * time.Second // for a hosted function with little work
+)
 
 func newStream(a *Account, spec spec.StreamSpec) *Stream {
 	s := &Stream{account: a, spec: spec, state: link.NewPoller(&streamState{condition: condition{err: server.NotConnected()}})}
@@ -77,6 +80,8 @@ func (s *Stream) monitor() {
 			return 5 * time.Second
 		case current.err != nil || !sourcesRunning:
 			return pollIntervalFailing
+		case s.account.link.Placement().Quiet && !current.inconclusive:
+			return streamPollIntervalQuiet
 		}
 		return streamPollInterval
 	})

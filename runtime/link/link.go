@@ -16,6 +16,7 @@ import (
 
 	"muster/internal/ctxtime"
 	"muster/internal/network"
+	"muster/internal/steer"
 	"muster/runtime/pulse"
 	"muster/runtime/server"
 	"muster/wire"
@@ -40,6 +41,10 @@ type Link struct {
 	// Custom means that the process serves a custom function. It creates no streams or consumers,
 	// because the registry does that for it.
 	Custom bool
+
+	// Placement returns the node's current part in running a hosted function, and the zero value for any
+	// other connection.
+	Placement func() steer.Placement
 
 	reconnect      reconnectState
 	outdatedLogged atomic.Value // the last server version that was logged as too old
@@ -67,11 +72,13 @@ type Link struct {
 // New returns a link that is not connected yet; call [Link.Dial] next. changed is called on every
 // connect and disconnect.
 func New(log *slog.Logger, changed func(connected bool)) *Link {
-	l := &Link{Log: log, notify: changed, denied: map[string]time.Time{}, onDenied: map[string]func(){}}
+	l := &Link{Log: log, Placement: unplaced, notify: changed, denied: map[string]time.Time{}, onDenied: map[string]func(){}}
 	l.Closing, l.close = context.WithCancel(context.Background())
 	l.Feeding, l.stopFeeds = context.WithCancel(l.Closing)
 	return l
 }
+
+func unplaced() steer.Placement { return steer.Placement{} }
 
 // Dial starts connecting, with name as the connection name. dial opens the connection with the
 // given options; see [URL]. An unreachable server is not an error: the link keeps trying in the
@@ -119,7 +126,7 @@ func Over(nc *nats.Conn) (*Link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("set up JetStream: %w", err)
 	}
-	return &Link{NC: nc, JS: js, Log: slog.New(slog.DiscardHandler)}, nil
+	return &Link{NC: nc, Placement: unplaced, JS: js, Log: slog.New(slog.DiscardHandler)}, nil
 }
 
 func (l *Link) onConnect(nc *nats.Conn) {

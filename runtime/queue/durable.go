@@ -42,6 +42,7 @@ type durableState struct {
 // Intervals between polls of the consumer.
 const (
 	pollWhenHealthy  = 3 * time.Second
+	pollWhenQuiet    = 15 * time.Second // for a hosted function with little work; a failed pull also causes a poll
 	pollWhenUnusable = 500 * time.Millisecond
 )
 
@@ -88,6 +89,9 @@ func (q *Durable) Run(ctx context.Context) {
 		}
 		if current.problem != "" {
 			return pollWhenUnusable
+		}
+		if q.link.Placement().Quiet {
+			return pollWhenQuiet
 		}
 		return pollWhenHealthy
 	})

@@ -58,6 +58,13 @@ func (r *Replica) IdleFor(ctx context.Context) time.Duration {
 	return 0
 }
 
+// IsWorking reports whether this replica runs a handler, a fetch or an effect, which a stop could interrupt.
+func (r *Replica) IsWorking() bool {
+	r.problems.mu.Lock()
+	defer r.problems.mu.Unlock()
+	return len(r.problems.running) > 0
+}
+
 func (h *host) readJSON(ctx context.Context, key string, into any) bool {
 	stored, err := store.Read(ctx, h.bucket, key)
 	return err == nil && json.Unmarshal(stored.Value, into) == nil

@@ -11,6 +11,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/fn/core"
+	"muster/internal/steer"
 	"muster/runtime"
 	"muster/wire"
 )
@@ -23,6 +24,8 @@ type Options struct {
 	// Hosted means that a node runs the replica. The node has verified the records and created the storage,
 	// so the replica does neither, and the node reports its state.
 	Hosted bool
+	// Placement, if set, returns the node's current part in running the function.
+	Placement func() steer.Placement
 }
 
 // Replica is one instance of a function, with its own connection.
@@ -44,7 +47,7 @@ func Open(ctx context.Context, def *core.Function, o Options) (*Replica, error) 
 	if err != nil && !o.Hosted { // the node has logged it
 		return nil, err
 	}
-	bus, err := connect(def.Name, o, runtime.Options{Tracer: tracer})
+	bus, err := connect(def.Name, o, runtime.Options{Tracer: tracer, Placement: o.Placement})
 	if err != nil {
 		flushSpans()
 		return nil, err
@@ -54,6 +57,9 @@ func Open(ctx context.Context, def *core.Function, o Options) (*Replica, error) 
 	}
 	h := newHost(def, bus, o.Log.With("function", def.Name))
 	h.tracer, h.isHosted = tracer, o.Hosted
+	if o.Placement != nil { // the request that starts a replica arrives before the first election
+		h.preferred.Store(!o.Placement().Defers)
+	}
 	r := &Replica{Metrics: prometheus.NewRegistry(), reporter: newReporter(h, h.function(o.Version)), flushSpans: flushSpans, opened: time.Now()}
 	r.Metrics.MustRegister(prometheus.NewGaugeFunc(
 		prometheus.GaugeOpts{Name: "muster_timers", Help: "Timers that have not fired yet.", ConstLabels: prometheus.Labels{"function": def.Name}},
@@ -117,6 +123,12 @@ func (r *Replica) Run(ctx context.Context, onReady func()) error {
 
 // Service returns the running service.
 func (r *Replica) Service() *runtime.Service { return r.service }
+
+// PollBucket makes the replica check its bucket for changes now. It does not block.
+func (r *Replica) PollBucket() { r.bucket.Poll() }
+
+// PollStreams is like [Replica.PollBucket] for all streams that the replica uses.
+func (r *Replica) PollStreams() { r.bus.Account().Poll() }
 
 // Problems returns those of the replica's latest report. It has none during its first seconds, in which
 // it is expected not to be ready.

@@ -10,13 +10,11 @@ import (
 
 	"muster/internal/ctxtime"
 	"muster/internal/fn/host"
+	"muster/internal/steer"
 	"muster/wire"
 )
 
 // This file starts an instance's replica when there is work, and stops it when there is none.
-//
-// The instance stays in the function's queue group with subscriptions of its own, and hands their requests
-// to the replica. The group therefore never lacks a member on this node.
 
 // maxHeld limits the requests that wait for a replica to start. Further ones get no reply, and are retried.
 const (
@@ -29,6 +27,11 @@ type demand struct {
 	wake         chan struct{}
 	activeAt     atomic.Int64 // when the function last had work, in Unix nanoseconds
 	isSubscribed atomic.Bool
+	placed       atomic.Pointer[placement]
+
+	// Only watchStreams uses these fields.
+	placer  steer.Placer
+	counted uint64 // the replica's requests at the last pass
 
 	mu        sync.Mutex
 	replica   *host.Replica // nil while the instance is idle
@@ -70,6 +73,13 @@ func (d *demand) attach(r *host.Replica, failure error) {
 	}
 }
 
+// running returns the replica, or nil while the instance is idle.
+func (d *demand) running() *host.Replica {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.replica
+}
+
 func (d *demand) hasHeld() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -102,36 +112,6 @@ func (i *instance) state() string {
 	return wire.NodeServing
 }
 
-// subscribe joins the queue group. leave returns once every request has been received.
-func (i *instance) subscribe() (leave func(), err error) {
-	closed := make(chan struct{})
-	nc, err := i.options.Dial(nats.Name("muster function "+i.name+" (standby)"), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond),
-		nats.DrainTimeout(2*time.Second), nats.ClosedHandler(func(*nats.Conn) { close(closed) }))
-	if err != nil {
-		return nil, err
-	}
-	// A replica that starts after this process was suspended cannot know that its requests are old.
-	stalls := &i.host.bus.Account().Link().Pulse
-	for _, subject := range host.Subjects(i.def) {
-		if err == nil {
-			_, err = nc.QueueSubscribe(subject, wire.QueueGroup(i.name), func(m *nats.Msg) { i.demand.receive(heldRequest{m, stalls.Sent(time.Now())}) })
-		}
-	}
-	if err == nil {
-		err = nc.Flush()
-	}
-	if err != nil {
-		nc.Close()
-		return nil, err
-	}
-	return func() {
-		if nc.Drain() != nil {
-			nc.Close()
-		}
-		<-closed
-	}, nil
-}
-
 // serveOnDemand returns once ctx has ended, and the work in flight is done.
 func (i *instance) serveOnDemand(ctx context.Context) {
 	var replicas sync.WaitGroup
@@ -147,29 +127,58 @@ func (i *instance) serveOnDemand(ctx context.Context) {
 	leave = sync.OnceFunc(leave)
 	defer leave()
 	i.demand.isSubscribed.Store(true)
-	for idleFor := time.Duration(0); ; {
-		select {
-		case <-ctx.Done():
-			if leave(); !i.demand.hasHeld() {
+
+	// The first replica starts without work, to show that the version can become ready on this node.
+	for {
+		if ctx.Err() != nil {
+			leave()
+			if !i.demand.hasHeld() {
 				return
 			}
-		case <-i.demand.wake:
-		case <-time.After(idleFor):
 		}
+
 		r, stop, err := i.startReplica(context.WithoutCancel(ctx), &replicas)
-		if i.demand.attach(r, err); err != nil {
-			if idleFor = 0; !ctxtime.Sleep(ctx, time.Second) {
+		i.demand.attach(r, err)
+		if err != nil {
+			if !ctxtime.Sleep(ctx, time.Second) {
 				return
 			}
 			continue
 		}
-		if idleFor = i.awaitIdle(ctx, r); ctx.Err() != nil {
+
+		idleFor := i.awaitIdle(ctx, r)
+		if ctx.Err() != nil {
 			leave()
-		}
-		i.demand.attach(nil, nil)
-		if left := stop(); ctx.Err() != nil {
-			<-left
+			i.demand.attach(nil, nil)
+			<-stop()
 			return
+		}
+
+		i.demand.attach(nil, nil)
+		stop()
+		i.demand.awaitWork(ctx, idleFor)
+	}
+}
+
+// awaitWork returns when a replica is needed, or ctx ends. A node that defers to another remembers that
+// there was work, and checks it as soon as it stops deferring.
+func (d *demand) awaitWork(ctx context.Context, idleFor time.Duration) {
+	due := time.After(idleFor)
+	hasWork := false
+	for {
+		p := d.placement()
+		if d.hasHeld() || hasWork && !p.Defers {
+			return
+		}
+
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.superseded:
+		case <-d.wake:
+			hasWork = true
+		case <-due:
+			hasWork = true
 		}
 	}
 }
@@ -177,7 +186,10 @@ func (i *instance) serveOnDemand(ctx context.Context) {
 // startReplica returns a replica that takes requests. stop does not block; its result is closed once the
 // replica takes no more.
 func (i *instance) startReplica(ctx context.Context, running *sync.WaitGroup) (r *host.Replica, stop func() <-chan struct{}, err error) {
-	if r, err = host.Open(ctx, i.def, i.options); err != nil {
+	options := i.options
+	options.Placement = func() steer.Placement { return i.demand.placement().Placement }
+
+	if r, err = host.Open(ctx, i.def, options); err != nil {
 		return nil, nil, err
 	} else if err = r.Serve(ctx); err != nil {
 		_ = r.Close() // the first error says more
@@ -218,18 +230,35 @@ func (i *instance) startReplica(ctx context.Context, running *sync.WaitGroup) (r
 func (i *instance) awaitIdle(ctx context.Context, r *host.Replica) time.Duration {
 	d, after := &i.demand, i.host.IdleAfter
 	d.noteWork()
-	for requests := uint64(0); ctxtime.Sleep(ctx, after/10); {
+	requests, neededAt := uint64(0), time.Now()
+	for ctxtime.Sleep(ctx, after/10) {
 		select {
 		case <-d.wake: // from here on, it means work that the checks below may miss
 		default:
 		}
+
 		if n := r.Service().Requests(); n != requests {
-			requests = n
+			requests, neededAt = n, time.Now()
 			d.noteWork()
 		}
+
+		// The work in storage is no reason to keep a replica that defers to another node.
+		if d.placement().Defers {
+			linger := after
+			if requests <= 1 && i.hasBeenReady.Load() { // the next request will hardly come here
+				linger = after / 10
+			}
+			if time.Since(neededAt) >= linger && !r.IsWorking() {
+				return 0
+			}
+			continue
+		}
+
+		neededAt = time.Now()
 		if time.Since(time.Unix(0, d.activeAt.Load())) < after {
 			continue
-		} else if idleFor := r.IdleFor(ctx); idleFor > after/2 {
+		}
+		if idleFor := r.IdleFor(ctx); idleFor > after/2 {
 			return idleFor - min(after/10, time.Second) // a replica needs a moment to load its timers
 		}
 	}

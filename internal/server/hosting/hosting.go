@@ -3,6 +3,7 @@
 // The node follows the records of package deployment. For each version that it must verify or serve it has
 // an instance, which owns the guest's processes and a NATS user. An instance runs a replica only while the
 // function has work. Otherwise it costs one connection, whose subscriptions start the replica again.
+// In a cluster, normally only the node that leads the function's bucket runs a replica.
 //
 // Replicas hold no state, so starting and stopping them can delay work, but never lose or repeat it.
 package hosting
@@ -14,6 +15,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -72,6 +74,7 @@ type Host struct {
 	synced  chan struct{} // is closed once the records have been read
 	stop    context.CancelFunc
 	tasks   sync.WaitGroup
+	peers   atomic.Pointer[peers]
 
 	mu        sync.Mutex
 	functions map[string]*function
@@ -219,6 +222,10 @@ func (h *Host) CheckGrants(function string, g wire.FunctionGrants) error {
 
 func (h *Host) answer(q deployment.Query) deployment.Answer {
 	a := deployment.Answer{Node: h.Name(), Level: release.Current, Functions: map[string]deployment.NodeState{}}
+	if q.Claims {
+		a.Claims = h.answerPeer(q.Triggered)
+	}
+
 	for _, name := range q.Functions {
 		h.mu.Lock()
 		f := h.functions[name]

@@ -9,6 +9,7 @@ import (
 
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
+	"muster/internal/deployment"
 	"muster/runtime/pulse"
 	"muster/wire"
 )
@@ -27,6 +28,15 @@ type streamMark struct {
 	created  time.Time
 	last     uint64
 	messages uint64
+	leader   string // "" during an election, and on a single node
+}
+
+func markOf(s *server.StreamDetail) streamMark {
+	mark := streamMark{created: s.Created, last: s.State.LastSeq, messages: s.State.Msgs}
+	if s.Cluster != nil && len(s.Cluster.Replicas) > 0 {
+		mark.leader = s.Cluster.Leader
+	}
+	return mark
 }
 
 func (h *Host) observe() (a activity, err error) {
@@ -41,7 +51,7 @@ func (h *Host) observe() (a activity, err error) {
 			}
 		}
 	}
-	visit(false, func(s *server.StreamDetail) { a.streams[s.Name] = streamMark{s.Created, s.State.LastSeq, s.State.Msgs} })
+	visit(false, func(s *server.StreamDetail) { a.streams[s.Name] = markOf(s) })
 	if a.streams[wire.StreamTriggers].messages > 0 {
 		visit(true, func(s *server.StreamDetail) {
 			for _, c := range s.Consumer {
@@ -64,30 +74,57 @@ func (a activity) hasWork(before activity, function string, kinds []string, take
 			watched = append(watched, custom.EventStream(kind))
 		}
 	}
-	hasChanged := func(stream string) bool {
-		return a.streams[stream].last != before.streams[stream].last || !a.streams[stream].created.Equal(before.streams[stream].created)
-	}
-	return slices.ContainsFunc(watched, hasChanged) || takesSubjects && a.streams[custom.SourceStream(function)].messages > 0 ||
-		a.pending[wire.DurableTriggers(function)] || a.pending[wire.DurableTriggers(custom.Jobs(function))]
+
+	hasChanged := slices.ContainsFunc(watched, func(stream string) bool { return a.hasChanged(before, stream) })
+	hasMessages := takesSubjects && a.streams[custom.SourceStream(function)].messages > 0
+	return hasChanged || hasMessages || a.hasTriggers(function)
 }
 
-// watchStreams wakes the instances that have work, until ctx ends.
+func (a activity) hasChanged(before activity, stream string) bool {
+	current, old := a.streams[stream], before.streams[stream]
+	return current.last != old.last || !current.created.Equal(old.created)
+}
+
+func (a activity) hasTriggers(function string) bool {
+	return a.pending[wire.DurableTriggers(function)] || a.pending[wire.DurableTriggers(custom.Jobs(function))]
+}
+
+func (h *Host) activeInstances() (active []*instance) {
+	for _, f := range h.all() {
+		active = append(active, slices.DeleteFunc(f.snapshot(), func(i *instance) bool { return !i.isActive() })...)
+	}
+	return active
+}
+
+// watchStreams places the instances and wakes those that have work, until ctx ends.
 func (h *Host) watchStreams(ctx context.Context) {
+	queries := make(chan deployment.Query, 1)
+	h.peers.Store(&peers{})
+	h.tasks.Go(func() { h.askPeers(ctx, queries) })
+
 	var before activity
 	for ctxtime.Sleep(ctx, pulse.Align(pollInterval)) {
-		var active []*instance
-		for _, f := range h.all() {
-			active = append(active, slices.DeleteFunc(f.snapshot(), func(i *instance) bool { return !i.isActive() })...)
-		}
+		active := h.activeInstances()
 		if len(active) == 0 {
 			continue
 		}
+
 		now, err := h.observe()
+		query := deployment.Query{Claims: true}
 		for _, i := range active {
+			i.place(now, before, *h.peers.Load())
 			if err != nil || now.hasWork(before, i.name, i.def.Kinds(), len(i.def.Subscriptions) > 0) {
 				i.demand.noteWork()
 			}
+			if now.hasTriggers(i.name) {
+				query.Triggered = append(query.Triggered, i.name)
+			}
 		}
 		before = now
+
+		select {
+		case queries <- query:
+		default: // the next pass finds the same triggers
+		}
 	}
 }
