@@ -187,13 +187,12 @@ func TestFunctionsLeaveSpaceForOtherRecords(t *testing.T) {
 			t.Errorf("the problems are %q", problems)
 		}
 		reserveUpTo("more", storage*19/20)
-		launch(w, newNotes("late"), "")
-		w.eventually("the next function says why it cannot start", func() bool {
-			return strings.Contains(fmt.Sprint(w.status("late").Problems), "no space for another function")
-		})
+		w.checkRefused("late", "raise --max-file-store")
+		start(w, newNotes("notes")).stop() // it has its storage
 		must(t, errors.Join(w.js.DeleteStream(t.Context(), "more"), w.js.DeleteStream(t.Context(), "others")))
 		time.Sleep(2 * custom.ReportInterval)
 		w.writeAll(100, 120, 100_000)
+		start(w, newNotes("late"))
 		w.await(`"records":[]`, "late.list")
 	})
 }

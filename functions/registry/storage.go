@@ -57,7 +57,7 @@ func (r *registry) afterReport(ctx context.Context, function string, req *runtim
 }
 
 func (r *registry) grow(ctx context.Context, req *runtime.Request[custom.Grow]) (any, error) {
-	function, account := req.IDs[0], r.bus.Account()
+	function := req.IDs[0]
 	if err := checkName(function); err != nil {
 		return nil, err
 	}
@@ -66,9 +66,7 @@ func (r *registry) grow(ctx context.Context, req *runtime.Request[custom.Grow]) 
 		return custom.Grown{Refusal: refusal}, errors.Join(err, r.growSource(ctx, function))
 	}
 	if r.mayResize(ctx, function) {
-		if err := account.ProvisionSmall(ctx, bucketOf(function)); err != nil {
-			return nil, err
-		}
+		return custom.Grown{}, r.bus.ProvisionSmall(ctx, function)
 	}
 	return custom.Grown{}, r.bus.Provision(ctx, function, true)
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/custom"
-	"muster/internal/health"
 	"muster/internal/reserve"
 	"muster/internal/written"
 	"muster/runtime/server"
@@ -77,7 +76,7 @@ func (a *Account) ensureStream(ctx context.Context, config jetstream.StreamConfi
 // createSmall creates a stream of a custom function with a small limit. Its quota is its share of the
 // storage, or the limit in config if the storage's size is unknown.
 func (a *Account) createSmall(ctx context.Context, config jetstream.StreamConfig) (jetstream.Stream, error) {
-	storage, reserved, err := a.storagePerReplica(ctx, config)
+	storage, _, err := a.storagePerReplica(ctx, config)
 	if err != nil {
 		return nil, err
 	}
@@ -87,9 +86,6 @@ func (a *Account) createSmall(ctx context.Context, config jetstream.StreamConfig
 	}
 	if custom.IsEventStream(config.Name) {
 		first = reserve.FirstEventsLimit
-	} else if storage > 0 && !reserve.Admits(storage, reserved) {
-		return nil, wire.Errorf(wire.Unavailable, "there is no space for another function: streams have reserved %s of %s; raise --max-file-store, or remove a function with its data",
-			health.FormatBytes(reserved), health.FormatBytes(storage)).With("reason", wire.JetStreamUnavailable)
 	}
 	config.MaxBytes = min(first, quota)
 	reserve.SetQuota(&config, quota)

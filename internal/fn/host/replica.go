@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -53,7 +54,10 @@ func Open(ctx context.Context, def *core.Function, o Options) (*Replica, error) 
 		return nil, err
 	}
 	if !o.Hosted {
-		requestStorage(ctx, bus, def.Name)
+		if err := requestStorage(ctx, bus, def.Name); err != nil {
+			flushSpans()
+			return nil, errors.Join(err, closeBus(bus))
+		}
 	}
 	h := newHost(def, bus, o.Log.With("function", def.Name))
 	h.tracer, h.isHosted = tracer, o.Hosted

@@ -13,6 +13,7 @@ import (
 
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
+	"muster/internal/reserve"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/wire"
@@ -46,13 +47,20 @@ func (h *host) userAdvice() string {
 }
 
 // requestStorage has the registry create the function's streams before the replica polls them, so
-// that a first start logs no warnings. If it fails, the replica's reports repeat the request.
-func requestStorage(ctx context.Context, bus *runtime.Bus, function string) {
+// that a first start logs no warnings. It returns an error only if the function does not fit. After any
+// other failure, the replica's reports repeat the request.
+func requestStorage(ctx context.Context, bus *runtime.Bus, function string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if isKnown, _ := createSmall(ctx, bus, function); !isKnown {
+
+	isKnown, err := createSmall(ctx, bus, function)
+	if reserve.IsRefusal(err) {
+		return errors.New(wire.AsError(err).Message)
+	}
+	if !isKnown {
 		_ = bus.Ask(ctx, custom.ReportSubject(function), custom.Report{Replica: "starting", New: true, Stopped: true}, nil)
 	}
+	return nil
 }
 
 // reporter runs a replica's readiness checks, and reports the results to the registry.

@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"muster/internal/fn/core"
+	"muster/internal/reserve"
 	"muster/runtime"
 	"muster/wire"
 )
 
 // Verify returns an error if def must not replace live, because it cannot read a sample of the stored
 // records. live is nil if no version is live, or if that one does not start. With create, Verify first
-// has the function's storage created. The error is retryable if it says nothing about def.
+// has the function's storage created. The error is retryable unless def is unfit, or has no space.
 func Verify(ctx context.Context, def, live *core.Function, o Options, create bool) error {
 	bus, err := connect(def.Name, o, runtime.Options{})
 	if err != nil {
@@ -23,9 +24,14 @@ func Verify(ctx context.Context, def, live *core.Function, o Options, create boo
 		// JetStream may not answer one of several nodes that create the same stream.
 		creating, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
-		if isKnown, err := createSmall(creating, bus, def.Name); err != nil {
+
+		isKnown, err := createSmall(creating, bus, def.Name)
+		switch {
+		case reserve.IsRefusal(err):
+			return errors.New(wire.AsError(err).Message)
+		case err != nil:
 			return err
-		} else if !isKnown {
+		case !isKnown:
 			return wire.Errorf(wire.Unavailable, "the registry has not created the function's streams")
 		}
 	}
