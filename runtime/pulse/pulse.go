@@ -98,7 +98,7 @@ func (p *StallDetector) Awake(t time.Time) time.Duration { return p.awake.at(Upt
 
 // run drives the detector with ticks and ping results until ctx ends.
 func (p *StallDetector) run(ctx context.Context) {
-	tick := time.NewTicker(tickInterval)
+	tick := time.NewTimer(untilTick())
 	defer tick.Stop()
 	results := make(chan bool, 1)
 	d, warned := newDetector(Uptime(time.Now())), false
@@ -117,6 +117,7 @@ func (p *StallDetector) run(ctx context.Context) {
 			}
 			return
 		case <-tick.C:
+			tick.Reset(untilTick())
 			now := Uptime(time.Now())
 			p.Beat(now)
 			if d.tick(now, p.nc.IsConnected()) {
@@ -126,6 +127,11 @@ func (p *StallDetector) run(ctx context.Context) {
 			d.pong(Uptime(time.Now()), ok)
 		}
 	}
+}
+
+// untilTick returns the time until the next tick, which all detectors of a process share; see [Align].
+func untilTick() time.Duration {
+	return tickInterval - time.Duration(time.Now().UnixNano())%tickInterval
 }
 
 // ping makes a round trip to the server, and reports whether it succeeded. While disconnected, it

@@ -147,7 +147,7 @@ type follower struct {
 // has handled them. After the bucket was recreated, next starts over.
 func (f *follower) next(ctx context.Context) []wire.Revision {
 	if !f.readAt.IsZero() {
-		pause := time.NewTimer(pollInterval)
+		pause := time.NewTimer(f.checkPause(pollInterval))
 		defer pause.Stop()
 		select {
 		case <-ctx.Done():

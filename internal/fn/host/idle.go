@@ -8,6 +8,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/internal/custom"
+	"muster/runtime/pulse"
 	"muster/runtime/store"
 )
 
@@ -63,6 +64,16 @@ func (r *Replica) IsWorking() bool {
 	r.problems.mu.Lock()
 	defer r.problems.mu.Unlock()
 	return len(r.problems.running) > 0
+}
+
+// checkPause returns the pause between two checks for work. Those of a node's quiet replicas all end at
+// the same time, because waking the process costs more than a check.
+func (h *host) checkPause(usual time.Duration) time.Duration {
+	const quietPause = 250 * time.Millisecond
+	if h.isHosted && h.bus.Account().Link().Placement().Quiet {
+		return pulse.Align(quietPause)
+	}
+	return usual
 }
 
 func (h *host) readJSON(ctx context.Context, key string, into any) bool {

@@ -61,8 +61,6 @@ func (s *space) run(ctx context.Context) {
 	tasks.Go(func() { s.grow(ctx) })
 	tasks.Go(func() { (&trimmer{space: s}).run(ctx) })
 	defer s.publish(nil)
-	tick := time.NewTicker(measureTick)
-	defer tick.Stop()
 	for {
 		last, measuredAt := s.bucket.LastPoll().Last, time.Now()
 		s.publish(s.measure(ctx))
@@ -75,7 +73,7 @@ func (s *space) run(ctx context.Context) {
 				return
 			case <-s.remeasure:
 				isDue = true
-			case <-tick.C:
+			case <-time.After(s.checkPause(measureTick)):
 				isDue = s.bucket.LastPoll().Last != last || time.Since(measuredAt) >= measureIdle || s.latest.Load() == nil
 			}
 		}

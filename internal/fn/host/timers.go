@@ -182,7 +182,7 @@ func (t *timers) run(ctx context.Context) {
 
 // startDue moves the due timers to t.firing, and returns how long to wait until the next call.
 func (t *timers) startDue() time.Duration {
-	const maxWait = 2 * pollInterval // after which this replica may have become the preferred writer
+	maxWait := t.checkPause(2 * pollInterval) // after which this replica may have become the preferred writer
 	if t.bucket.Usable() != nil {
 		return maxWait
 	}

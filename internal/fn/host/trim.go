@@ -135,7 +135,7 @@ type pass struct {
 func (t *trimmer) run(ctx context.Context) {
 	var done pass
 	var began time.Time
-	for ctxtime.Sleep(ctx, measureTick) {
+	for ctxtime.Sleep(ctx, t.checkPause(measureTick)) {
 		if !t.preferred.Load() {
 			t.cursors = nil // another replica moves the saved one
 		}
