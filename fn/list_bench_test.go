@@ -39,7 +39,7 @@ func benchmarkList(s benchStore, keys int) {
 		time.Sleep(50 * time.Millisecond)
 		reply, err := s.nc.Request("muster.declare.set.h1.agent", fmt.Appendf(nil, `{"state":%q}`, []string{"up", "paused"}[n%2]), 5*time.Second)
 		if err == nil && reply.Header.Get(micro.ErrorHeader) != "" {
-			return fmt.Errorf("declare.set: %s", reply.Data)
+			return fmt.Errorf("declare.set at %s: %s", time.Now().Format(time.TimeOnly), reply.Data)
 		}
 		return err
 	})
@@ -49,6 +49,9 @@ func benchmarkList(s benchStore, keys int) {
 	stop := s.startCounter("count")
 	natstest.Eventually(b, 20*time.Minute, "the function lists its keys", func() bool {
 		_, _, err := listPage(s.nc, "count", "", 1)
+		if err != nil {
+			time.Sleep(10 * time.Second) // a waiting request reads the same revisions as the index
+		}
 		return err == nil
 	})
 	b.ReportMetric(time.Since(began).Seconds(), "s-to-index")
@@ -68,6 +71,7 @@ func benchmarkList(s benchStore, keys int) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		slices.Sort(times)
+		b.Log(unit, times[pages/2]) // a benchmark that fails prints no metrics
 		b.ReportMetric(times[pages/2].Seconds()*1000, unit)
 	}
 	reportMedian("ms/first-10", 1, 10)

@@ -22,6 +22,9 @@ func scatteredKey(n int) string { return fmt.Sprintf("customer-%016x", uint64(n)
 
 // storeRecords writes the scattered keys from first up to end as an older release does: without an index.
 func storeRecords(ctx context.Context, js jetstream.JetStream, function string, first, end int, value string) error {
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute) // instead of the client's 5 s for each write
+	defer cancel()
+
 	for n := first; n < end; n++ {
 		m := message("$KV.muster_fn_"+function+"."+scatteredKey(n), value, wire.HeaderCEPrevious, "0")
 

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/testing/tier"
+	"muster/runtime/natstest"
 )
 
 func TestTrimmingKeepsTwoRevisionsAndEveryEvent(t *testing.T) {
@@ -134,7 +135,8 @@ func TestTrimmingContinuesAfterARestart(t *testing.T) {
 			for range 5 {
 				w.expect("{}", "notes.write.k", ofSize(1))
 			}
-			w.eventually("the key is trimmed", func() bool { return w.revisions("k") == 2 })
+			// On real servers, the first replica's reads take ten times their round trips.
+			natstest.Eventually(t, 5*waitTimeout, "the key is trimmed", func() bool { return w.revisions("k") == 2 })
 			r.stop()
 			reads = count.Load()
 		}
