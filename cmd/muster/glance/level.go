@@ -3,8 +3,11 @@ package glance
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/nats-io/nats.go"
 
 	"muster/internal/health"
 	"muster/internal/release"
@@ -40,15 +43,29 @@ func (s *survey) hasOnlyOlder() bool {
 	return all > 0 && older == all
 }
 
-// fetchLevel reads the level from its bucket, which only an admin may do. Released replicas do not report it.
-func (p *Poller) fetchLevel(ctx context.Context) (s release.State) {
-	// Without the level, the replicas are still shown as outdated.
-	_ = p.attempt(ctx, wire.APIMessageGet(level.Stream), func(ctx context.Context) error {
-		stored, err := level.Read(ctx, p.nc)
-		s = stored.State
+// fetchLevel reads the level from its bucket, because released replicas do not report it. Only an admin
+// may do that. The result is zero otherwise, and the replicas are still shown as outdated.
+func (p *Poller) fetchLevel(ctx context.Context) release.State {
+	if p.storedLevel != nil {
+		return *p.storedLevel
+	}
+
+	// A node gives the connection of status no access to buckets.
+	nc, err := p.dial(nats.Name(levelCommand), nats.Timeout(requestTimeout), nats.ErrorHandler(p.onAsyncError))
+	if err != nil {
+		return release.State{}
+	}
+	defer nc.Close()
+
+	var stored level.Record
+	err = p.attempt(ctx, wire.APIMessageGet(level.Stream), func(ctx context.Context) (err error) {
+		stored, err = level.Read(ctx, nc)
 		return err
 	})
-	return s
+	if err == nil || errors.Is(err, errNotPermitted) {
+		p.storedLevel = &release.State{Level: stored.Level}
+	}
+	return release.State{Level: stored.Level}
 }
 
 // levelFindings reports the replicas that are below the level or cannot read it, and a level that does not rise.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"muster/internal/release"
 	"muster/internal/resend"
 	"muster/runtime/ask"
 	"muster/runtime/spec"
@@ -37,6 +38,9 @@ var errNotServed = errors.New("no replica responds")
 // last result of each section, to show while that section cannot be refreshed. [Poller.Poll] must
 // not be called concurrently.
 type Poller struct {
+	dial        func(...nats.Option) (*nats.Conn, error)
+	storedLevel *release.State // kept while all replicas are older, because those do not change it
+
 	nc          *nats.Conn
 	summarizers []func(context.Context) (spec.Summary, error)
 	sections    []Section  // the last result of each summarizer, at the same index
@@ -68,7 +72,7 @@ var deniedSubjectPattern = regexp.MustCompile(`Publish to "([^"]+)"`)
 // retryConnect is true, Open succeeds even if NATS is unreachable and keeps trying in the
 // background. An established connection always reconnects.
 func Open(dial func(...nats.Option) (*nats.Conn, error), name string, fns []spec.Function, retryConnect bool) (*Poller, error) {
-	p := &Poller{optional: map[string]bool{}}
+	p := &Poller{dial: dial, optional: map[string]bool{}}
 	var err error
 	p.nc, err = dial(nats.Name(name), nats.RetryOnFailedConnect(retryConnect), nats.MaxReconnects(-1), nats.ReconnectWait(PollInterval/4),
 		nats.IgnoreAuthErrorAbort(), nats.ReconnectBufSize(-1), nats.PingInterval(2*PollInterval), nats.ErrorHandler(p.onAsyncError),

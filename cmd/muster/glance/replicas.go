@@ -88,7 +88,7 @@ func (s *survey) replicas() (spec.Summary, error) {
 			sum.Findings = append(sum.Findings, f)
 		}
 	}
-	sum.Findings = append(sum.Findings, s.levelFindings()...)
+	sum.Findings = append(s.levelFindings(), sum.Findings...) // a table shows only the first findings
 	return sum, s.pingErr
 }
 

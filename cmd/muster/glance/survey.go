@@ -71,6 +71,8 @@ func (p *Poller) takeSurvey(ctx context.Context) *survey {
 
 	if s.hasOnlyOlder() {
 		requests.Go(func() { s.storedLevel = p.fetchLevel(ctx) })
+	} else {
+		p.storedLevel = nil
 	}
 
 	ids := map[string]bool{}
