@@ -52,11 +52,8 @@ func areAllBelow(level int, replicas map[string]replica) bool {
 	return len(replicas) > 0
 }
 
-const (
-	pendingKeys = "_work.*.*" // a removed one has an empty value
-	// strandedWithin limits one search for pending keys. The next status continues it.
-	strandedWithin = time.Second
-)
+// strandedWithin limits one search for pending keys. The next status continues it.
+const strandedWithin = time.Second
 
 // strandedProblems reports the pending keys of a function whose replicas all predate them.
 func (r *registry) strandedProblems(ctx context.Context, function string, bucket *runtime.StreamInfo) []string {
@@ -74,7 +71,7 @@ func (r *registry) strandedProblems(ctx context.Context, function string, bucket
 }
 
 func (r *registry) hasPendingKey(ctx context.Context, function string, bucket *runtime.StreamInfo) (bool, error) {
-	stream, filter := bucket.Config.Name, wire.KeySubject(custom.Bucket(function), pendingKeys)
+	stream, filter := bucket.Config.Name, wire.KeySubject(custom.Bucket(function), custom.PendingKeys)
 	next := func(ctx context.Context, after uint64) (wire.Revision, error) {
 		return r.nextMessage(ctx, stream, filter, after)
 	}
@@ -86,7 +83,7 @@ func (r *registry) hasPendingKey(ctx context.Context, function string, bucket *r
 		}
 
 		for _, revision := range revisions {
-			if len(revision.Value) > 0 {
+			if len(revision.Value) > 0 { // a removed key has an empty value
 				later, err := r.nextMessage(ctx, stream, revision.Key, revision.Revision)
 				if err != nil {
 					return false, err
