@@ -165,7 +165,7 @@ func (b *hostedBank) submit(transfer bankTransfer) error {
 
 // offerTransfer makes one attempt. All attempts of a transfer have the same id.
 func offerTransfer(ctx context.Context, js jetstream.JetStream, transfer bankTransfer) error {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 8*time.Second)
 	defer cancel()
 
 	id := fmt.Sprint("t", transfer.ID)

@@ -2,6 +2,8 @@ package acceptance
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 	"syscall"
@@ -60,6 +62,7 @@ func TestBank_FaultsDuringARollingUpgrade(t *testing.T) {
 		b.during(func() { b.kill(b.random.IntN(3)) })
 		b.during(func() { b.freeze(b.random.IntN(3), b.randomTime(15*time.Second)) })
 	}
+	b.during(b.waitPendingKeys)
 	b.checkExact()
 }
 
@@ -165,6 +168,27 @@ func (b *hostedBank) upgradeWithPendingWork(signal syscall.Signal) {
 	b.limitTriggerSize(-1)
 	b.house.open()
 	b.callAccounts("open")
+	b.during(b.waitPendingKeys)
+}
+
+// waitPendingKeys waits until both functions may use pending keys, so that later faults hit those.
+func (b *hostedBank) waitPendingKeys() {
+	b.t.Helper()
+
+	for _, function := range bankFunctions {
+		retry(b.t, "the level of "+function, func(ctx context.Context) (bool, error) {
+			m, err := b.conns[0].Conn().RequestWithContext(ctx, custom.EventsSubject(function, function), []byte(`{"level":true}`))
+			if err != nil {
+				return false, err
+			}
+
+			var reply custom.FunctionLevel
+			if err := json.Unmarshal(m.Data, &reply); err != nil || reply.Level.Level < custom.PendingLevel {
+				return false, fmt.Errorf("the registry replies %s", m.Data)
+			}
+			return true, nil
+		})
+	}
 }
 
 // queueRetries leaves transfers that have passed the outbox, and fail until the bank is opened.
