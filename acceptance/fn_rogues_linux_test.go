@@ -41,10 +41,11 @@ func TestRogues_SpareTheFleetAndOtherFunctions(t *testing.T) {
 	}
 }
 
-// rogueSite is a cluster with a connection to each node.
+// rogueSite is a cluster with connections to each node.
 type rogueSite struct {
 	*serverCluster
 	connections []*nats.Conn
+	forRogues   []*nats.Conn // so that no probe queues behind their large requests
 }
 
 func checkBesideRogues(t *testing.T, size int, firstRogue string) {
@@ -59,6 +60,7 @@ func checkBesideRogues(t *testing.T, size int, firstRogue string) {
 	operator := s.login("operator")
 	for i := range size {
 		s.connections = append(s.connections, s.connect(operator, s.onlyNode(i)))
+		s.forRogues = append(s.forRogues, s.connect(operator, s.onlyNode(i)))
 	}
 	nc := s.connections[0]
 
@@ -124,7 +126,7 @@ func (s rogueSite) fillQuota() {
 
 // keepCalling uses a new key each time, because a node remembers which request has just looped.
 func (s rogueSite) keepCalling(ctx context.Context, function string, caller int, body string) {
-	nc := s.connections[caller%len(s.connections)]
+	nc := s.forRogues[caller%len(s.forRogues)]
 
 	for n := 0; ctxtime.Sleep(ctx, 100*time.Millisecond); n++ {
 		attempt, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -144,7 +146,7 @@ func (s rogueSite) probe(duration time.Duration) map[string]time.Duration {
 			began := time.Now()
 			r, err := tryRequest(s.connections[n%len(s.connections)], clusterLimit, subject, body)
 			if err != nil || r.failure != nil {
-				s.t.Errorf("%s: %s, %v", subject, r.raw, err)
+				s.t.Fatalf("%s: %s, %v", subject, r.raw, err)
 			}
 
 			latencies[subject] = append(latencies[subject], time.Since(began))
