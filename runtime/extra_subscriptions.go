@@ -191,6 +191,9 @@ func (e *extraSubscriptions) participate(ctx context.Context, subject string, he
 // setPreferred resumes (true) or pauses (false) this replica's triggers and background writes.
 func (e *extraSubscriptions) setPreferred(preferred bool) {
 	e.service.triggers.SetPaused(!preferred)
+	for _, jobs := range e.service.queues[1:] { // a replica that defers to another node will soon stop
+		jobs.SetPaused(e.service.bus.link.Placement().Defers)
+	}
 	if notify := e.service.fn.Preferred; notify != nil {
 		notify(preferred)
 	}

@@ -22,6 +22,10 @@ const (
 	maxHeldBytes = 64 << 20
 )
 
+// minLinger is how long a replica keeps running once it defers to another node. It outlasts the replica's
+// last pull, because a trigger that is delivered to a stopped replica has to wait for its redelivery.
+const minLinger = 7 * time.Second
+
 // demand connects an instance's subscriptions and its node's observations to its replica.
 type demand struct {
 	wake         chan struct{}
@@ -246,7 +250,7 @@ func (i *instance) awaitIdle(ctx context.Context, r *host.Replica) time.Duration
 		if d.placement().Defers {
 			linger := after
 			if requests <= 1 && i.hasBeenReady.Load() { // the next request will hardly come here
-				linger = after / 10
+				linger = min(after, minLinger)
 			}
 			if time.Since(neededAt) >= linger && !r.IsWorking() {
 				return 0
