@@ -8,6 +8,7 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"muster/internal/custom"
+	"muster/internal/release"
 	"muster/runtime/pulse"
 	"muster/runtime/store"
 )
@@ -66,11 +67,24 @@ func (r *Replica) IsWorking() bool {
 	return len(r.problems.running) > 0
 }
 
+// isQuiet reports whether the replica's node lets it poll less often.
+func (h *host) isQuiet() bool { return h.isHosted && h.bus.Account().Link().Placement().Quiet }
+
+// readyPause returns the time until the next report of a ready replica. The registry does not store the
+// reports of a hosted one, so they cannot expire.
+func (r *reporter) readyPause() time.Duration {
+	isSettled := len(r.latest.Load().Problems) == 0 && !r.problems.isBusy() && r.lacksLevel(release.Current) == nil
+	if r.isQuiet() && isSettled {
+		return 3 * custom.ReportInterval
+	}
+	return custom.ReportInterval
+}
+
 // checkPause returns the pause between two checks for work. Those of a node's quiet replicas all end at
 // the same time, because waking the process costs more than a check.
 func (h *host) checkPause(usual time.Duration) time.Duration {
 	const quietPause = 250 * time.Millisecond
-	if h.isHosted && h.bus.Account().Link().Placement().Quiet {
+	if h.isQuiet() {
 		return pulse.Align(quietPause)
 	}
 	return usual

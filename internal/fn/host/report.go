@@ -116,6 +116,7 @@ func (r *reporter) run(ctx context.Context, onReady func()) {
 		case ctx.Err() != nil:
 		case failing == nil:
 			unreadySince, logged = time.Now(), ""
+			pause = r.readyPause()
 			onReady()
 		case unready < 2*custom.ReportInterval:
 			pause = unreadyInterval
