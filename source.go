@@ -19,6 +19,7 @@ import (
 //go:embed fn/fntest/*[^t].go fn/fntest/fntest.go
 //go:embed internal/fn/core/*[^t].go internal/fn/core/*[^s]t.go
 //go:embed internal/fn/fetch/*[^t].go
+//go:embed internal/fn/letter/*[^t].go
 //go:embed internal/fn/pending/*[^t].go
 //go:embed internal/fn/protocol/*[^t].go
 //go:embed internal/fn/host/*[^t].go internal/fn/host/*[^s]t.go internal/fn/host/host.go internal/fn/host/list.go

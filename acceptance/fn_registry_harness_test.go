@@ -20,6 +20,9 @@ func actAsCustomFunction(t *testing.T, nc *nats.Conn) {
 	mustRequest(t, nc, "muster.registry.events.demo.rack", `{"after":{}}`).mustSucceed(t)
 	mustRequest(t, nc, "muster.registry.events.demo.demo", `{"timers_after":0}`).mustSucceed(t)
 	mustRequest(t, nc, "muster.registry.define.demo", `{"schemas":{"function":"demo"}}`).mustSucceed(t)
+	if _, err := nc.Request("$KV.muster_fn_demo._work.a.1", []byte(`{"id":"1","queue":"demo","op":"add","keys":["k"],"body":{}}`), startLimit); err != nil {
+		t.Fatal(err)
+	}
 	for _, fn := range builtin.Values() { // each op that takes sends must reply, here to a malformed body
 		for _, op := range fn.Ops {
 			if keys := slices.Repeat([]string{`"x"`}, len(op.IDs)); op.Triggerable() && len(keys) >= 1 && len(keys) <= 2 {
@@ -47,6 +50,11 @@ func useRegistry(t *testing.T, operator, reader *nats.Conn) {
 		t.Errorf("deployment on a NATS server of one's own: %s", e.Message)
 	}
 	mustRequest(t, operator, "muster.registry.quota.demo", `{"bytes":2000000}`).mustDecode(t, &wire.Quota{})
+	natstest.Eventually(t, startLimit, "the level allows a pause", func() bool {
+		return mustRequest(t, operator, "muster.registry.pause.demo", "").failure == nil
+	})
+	mustRequest(t, operator, "muster.registry.resume.demo", "").mustDecode(t, &wire.PauseChanged{})
+	mustRequest(t, operator, "muster.registry.drop.demo", "").mustFailWith(t, wire.FunctionRunning)
 	mustRequest(t, operator, "muster.registry.remove.demo", "", "Muster-Request-Id", "once").mustSucceed(t)
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // functionFigures matches the versions, sizes and revisions that differ from run to run.
-var functionFigures = regexp.MustCompile(`\+\w{12}|[\d.]+ K?i?B of [\d.]+ \w+|  \d+  `)
+var functionFigures = regexp.MustCompile(`\+\w{12}|[\d.]+ K?i?B of [\d.]+ \w+|about \d+% .*|  \d+  `)
 
 // TestOperateFunctionsPage runs the commands of docs/operate-functions.md as an operator, and checks
 // what other roles may do.

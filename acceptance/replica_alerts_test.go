@@ -33,6 +33,9 @@ func TestAlerts_UseExportedMetrics(t *testing.T) {
 				if strings.HasPrefix(m[1], "muster_disk_") {
 					continue // only muster server has a disk; TestServerDisk checks these
 				}
+				if m[1] == "muster_finished_work_total" {
+					continue // only a custom function has it; the tests of package fn check it
+				}
 				for state := range strings.SplitSeq(m[2], "|") {
 					if state != "" {
 						state = `{state="` + state + `"}`

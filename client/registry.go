@@ -59,7 +59,8 @@ func (c RegistryCalls) Logs(ctx context.Context, function string, query wire.Fun
 }
 
 // Remove forgets a custom function and dead-letters its triggers. The function's records stay. It
-// fails with [wire.FunctionRunning] while the function has a replica that no node hosts.
+// fails with [wire.FunctionRunning] while the function has a replica that no node hosts. Repeat it
+// while the reply is unfinished.
 func (c RegistryCalls) Remove(ctx context.Context, function string) (*wire.Unregistered, error) {
 	return call[wire.Unregistered](ctx, c.f, "remove", nil, function)
 }

@@ -174,7 +174,7 @@ func (s *Service) startTriggers(reg prometheus.Registerer) {
 	}
 	s.triggers = consume(&s.fn)
 	if len(s.fn.Jobs) > 0 {
-		consume(&Function{Name: custom.Jobs(s.fn.Name), Ops: s.fn.Jobs, Custom: true, Postponed: s.fn.Postponed})
+		consume(&Function{Name: custom.Jobs(s.fn.Name), Ops: s.fn.Jobs, Custom: true, Postponed: s.fn.Postponed, Paused: s.fn.Paused})
 	}
 	b.register(s)
 	s.extraSubs = newExtraSubscriptions(s)

@@ -25,6 +25,7 @@ type CustomFunction struct {
 	Bytes    int64     `json:"bytes"`              // size of the function's bucket
 	MaxBytes int64     `json:"max_bytes"`          // the bucket's limit; 0 for none
 	Problems []string  `json:"problems"`           // empty if the function is running and healthy
+	Paused   time.Time `json:"paused,omitzero"`    // since when its queued work is paused
 
 	Deployment *Deployment `json:"deployment,omitzero"` // only in [FunctionStatus], if the nodes host the function
 }
@@ -34,14 +35,17 @@ const (
 	FunctionHealthy     = "healthy"
 	FunctionUnhealthy   = "unhealthy"         // it runs, and has a problem
 	FunctionSilent      = "silent"            // no replica has reported within the last 10 s
+	FunctionPaused      = "paused"            // it runs, but starts no queued work
 	FunctionDeadLetters = "with_dead_letters" // it has no other problem; only in [FunctionStatus]
 )
 
-// State returns [FunctionHealthy], [FunctionUnhealthy] or [FunctionSilent].
+// State returns [FunctionHealthy], [FunctionUnhealthy], [FunctionPaused] or [FunctionSilent].
 func (f CustomFunction) State() string {
 	switch {
 	case f.Replicas == 0:
 		return FunctionSilent
+	case !f.Paused.IsZero():
+		return FunctionPaused
 	case len(f.Problems) > 0:
 		return FunctionUnhealthy
 	}
@@ -52,4 +56,6 @@ func (f CustomFunction) State() string {
 type Unregistered struct {
 	Function string `json:"function"`
 	Changed  bool   `json:"changed"` // false if the function was not registered
+	// Unfinished means that some of its sends and fetches are not dead letters yet. Repeat the request.
+	Unfinished bool `json:"unfinished,omitzero"`
 }

@@ -12,13 +12,18 @@ type FunctionStatus struct {
 	CustomFunction
 	State string `json:"state"` // such as [FunctionHealthy]
 	// The triggers and the effects that are queued, running or waiting for a retry. Triggers include
-	// sends, and messages on the subjects that the function subscribes to.
+	// sends to the function, results, and messages on its subjects. Effects include fetches, and sends whose
+	// reply the function awaits.
 	WaitingTriggers uint64 `json:"waiting_triggers"`
 	WaitingEffects  uint64 `json:"waiting_effects"`
 	// DeadLetters is a lower bound if they are on more than 10,000 subjects.
 	DeadLetters uint64          `json:"dead_letters"`
 	Schedules   []FunctionTimer `json:"schedules"` // their next ticks, soonest first
 	See         string          `json:"see"`       // the command to run next, or ""
+
+	Waiting    []WaitingWork `json:"waiting,omitempty"`
+	Uncounted  []string      `json:"uncounted,omitempty"`   // what Waiting and the counts above may lack
+	StorageUse []StorageUse  `json:"storage_use,omitempty"` // the largest kind first
 }
 
 // Default and maximum of [FunctionHistoryQuery.Limit] and [FunctionTimersQuery.Limit].

@@ -75,6 +75,14 @@ groups:
           summary: "Dead-lettered triggers: {{ $value }}"
           description: muster dead list shows them, and muster dead replay sends them again.
 
+      - alert: MusterWorkStalled
+        expr: max without (instance, pod) (muster_stalled_work) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Stalled {{ $labels.kind }} of custom functions: {{ $value }}"
+          description: muster function list names the functions, and muster function status NAME shows what the work waits for.
+
       - alert: MusterReplicaNotReady
         expr: muster_ready == 0
         for: 2m

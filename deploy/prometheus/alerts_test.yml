@@ -149,3 +149,21 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 1m, exp_samples: []}
       - {expr: *firing, eval_time: 2m, exp_samples: [{labels: '{alertname="MusterAgentsNeedAttention"}', value: 1}]}
+
+  - name: fetches stall, and two replicas count them
+    interval: 1m
+    input_series:
+      - {series: 'muster_hives{instance="a",state="in_sync"}', values: 1x5}
+      - {series: 'muster_stalled_work{instance="a",kind="fetches"}', values: 0 12 12 12 12 0}
+      - {series: 'muster_stalled_work{instance="b",kind="fetches"}', values: 0 12 12 12 12 0}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: MusterWorkStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: fetches}
+            exp_annotations:
+              summary: "Stalled fetches of custom functions: 12"
+              description: muster function list names the functions, and muster function status NAME shows what the work waits for.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"muster/internal/custom"
+	"muster/internal/fn/backlog"
 	"muster/internal/health"
 	"muster/runtime"
 	"muster/runtime/server"
@@ -78,27 +79,20 @@ func (r *registry) status(ctx context.Context, req *runtime.Request[struct{}]) (
 	if err != nil {
 		return nil, err
 	}
-	summary, err := r.statusOf(ctx, function, states[function])
+	s, err := r.statusOf(ctx, function, states[function], true)
 	if err != nil {
 		return nil, err
-	} else if summary.Function == "" {
+	}
+	if s.Function == "" {
 		return nil, errNoFunction(function)
 	}
-	s := wire.FunctionStatus{CustomFunction: summary}
+
 	// A function is not healthy while a part of its status is unknown.
 	note := func(what string, err error) {
 		if err != nil {
 			s.Problems = append(s.Problems, fmt.Sprintf("cannot read its %s: %s", what, wire.AsError(err).Message))
 		}
 	}
-	s.WaitingTriggers, err = r.countWaiting(ctx, function)
-	note("triggers", err)
-	messages, err := r.bus.Account().Info(ctx, custom.SourceStream(function))
-	if note("messages", err); messages != nil {
-		s.WaitingTriggers += messages.State.Msgs
-	}
-	s.WaitingEffects, err = r.countWaiting(ctx, custom.Jobs(function))
-	note("effects", err)
 	var oldestLetter uint64
 	s.DeadLetters, oldestLetter, err = r.countDeadLetters(ctx, function)
 	note("dead letters", err)
@@ -118,6 +112,8 @@ func assess(s wire.FunctionStatus, oldestLetter uint64) (state, command string) 
 	switch {
 	case state == wire.FunctionHealthy:
 		return state, "muster function history " + s.Function
+	case state == wire.FunctionPaused:
+		return state, resumeCommand(s.Function)
 	case state != wire.FunctionSilent && health.Quota{Used: s.Bytes, Limit: s.MaxBytes}.NearlyFull():
 		return state, custom.QuotaCommand(s.Function)
 	case state != wire.FunctionSilent && oldestLetter != 0:
@@ -128,28 +124,6 @@ func assess(s wire.FunctionStatus, oldestLetter uint64) (state, command string) 
 		return state, "" // its problems say what to do, and muster status would refer back here
 	}
 	return state, "muster status" // it shows a failure of the function's host, its app or NATS
-}
-
-// codeNoConsumer is JetStream's error code for a consumer that does not exist.
-const codeNoConsumer = 10014
-
-// countWaiting returns the number of triggers that a queue's consumer has not finished. It is 0 if the
-// consumer is missing, which the function's replicas report.
-func (r *registry) countWaiting(ctx context.Context, queue string) (uint64, error) {
-	consumer := wire.DurableTriggers(queue)
-	var info struct {
-		server.Ack
-		Pending        uint64 `json:"num_pending"`
-		Unacknowledged uint64 `json:"num_ack_pending"`
-	}
-	err := r.bus.Account().Link().Ask(ctx, wire.APIConsumerInfo(wire.StreamTriggers, consumer), nil, &info)
-	if e := info.Error; err == nil && e != nil && e.ErrorCode != codeNoConsumer && e.ErrorCode != server.CodeStreamNotFound {
-		err = e
-	}
-	if err != nil {
-		return 0, server.AsUnavailable("consumer "+consumer, err)
-	}
-	return info.Pending + info.Unacknowledged, nil
 }
 
 // maxDeadSubjects is the most subjects whose dead letters are counted one by one.
@@ -202,14 +176,6 @@ func (r *registry) deadSubjects(ctx context.Context, filter string, offset int) 
 // nextMessage is like [kv.Account.Next], but the result has no headers and its Key is the whole
 // subject. A stream that does not exist has no messages.
 func (r *registry) nextMessage(ctx context.Context, stream, filter string, after uint64) (wire.Revision, error) {
-	var got server.GetReply
-	body := fmt.Appendf(nil, `{"next_by_subj":%q,"seq":%d}`, filter, after+1)
-	err := r.bus.Account().Link().Ask(ctx, wire.APIMessageGet(stream), body, &got)
-	if e := got.Error; err == nil && e != nil && e.ErrorCode != server.CodeNoMessage && e.ErrorCode != server.CodeStreamNotFound {
-		err = e
-	}
-	if err != nil {
-		return wire.Revision{}, server.AsUnavailable("stream "+stream, err)
-	}
-	return wire.Revision{Key: got.Message.Subject, Revision: got.Message.Seq, Value: got.Message.Data}, nil
+	m, err := backlog.Next(ctx, r.bus.Account(), stream, filter, after)
+	return m.Revision, err
 }

@@ -9,7 +9,7 @@
 //   - A replica that has many timers to load gets their due times from the registry.
 //
 // The registry stores the versions and grants of the functions that nodes host. It also shows each
-// function's status, history and timers. For operators, it lists, shows, replays and discards
+// function's status, history and timers. For operators, it pauses functions, and lists, shows, replays and discards
 // the dead letters of all functions.
 //
 // While no replica of the registry runs, custom functions keep serving requests, but their reactions
@@ -49,6 +49,8 @@ type registry struct {
 	inbox   string           // the prefix of this replica's reply subjects for sends
 
 	searched searchPositions
+	samples  samples
+	surveys  surveyCache
 
 	nodes       deployment.Nodes
 	deployments *store.Store[*deployment.Record]
@@ -72,6 +74,7 @@ func New(deps Deps) runtime.Function {
 		Buckets: []runtime.Use{{Bucket: spec.Functions, Writes: true}},
 		Keys:    []runtime.Key{definitionKeys},
 		Tasks:   []func(context.Context){r.sweepSources},
+		Gauges:  r.waitingGauges(),
 		Glance:  &spec.StatusSection{Title: "functions", More: listCommand, Ops: []string{"list", "status", "history", "timers"}, Optional: true, Look: summarize},
 		Ops: slices.Concat([]runtime.Op{
 			runtime.NewOp[wire.Page, wire.CustomFunctions](runtime.Op{
@@ -88,7 +91,7 @@ func New(deps Deps) runtime.Function {
 			runtime.NewOp[custom.EventQuery, custom.EventPage](runtime.Op{
 				Name: custom.OpEvents, Description: "read events for a custom function's reaction, or its timers", IDs: []string{"function", "kind"}, Private: true,
 			}, r.events),
-		}, r.deadLetterOps(), r.sendOps(), r.storageOps(), r.definitionOps(), r.sourceOps(), r.inspectOps(), r.deploymentOps()),
+		}, r.deadLetterOps(), r.sendOps(), r.storageOps(), r.definitionOps(), r.sourceOps(), r.inspectOps(), r.pauseOps(), r.deploymentOps()),
 	}
 }
 
@@ -148,14 +151,30 @@ func (r *registry) remove(ctx context.Context, req *runtime.Request[struct{}]) (
 	if err := checkName(function); err != nil {
 		return nil, err
 	}
-	if first, isRetry, err := r.entries.Recall(req.Origin); isRetry || err != nil {
+	reply, err := r.unregister(ctx, function, req.Origin)
+	if err != nil {
+		return nil, err
+	}
+
+	// A repeat of the request continues here, unless the function is back.
+	p, err := r.presenceOf(ctx, function)
+	if err != nil || !p.isRemoved() {
+		return reply, err
+	}
+	isDone, err := r.backlogOf(function).Retire(ctx)
+	reply.Unfinished = !isDone
+	return reply, err
+}
+
+func (r *registry) unregister(ctx context.Context, function string, origin store.Origin) (wire.Unregistered, error) {
+	if first, isRetry, err := r.entries.Recall(origin); isRetry || err != nil {
 		return wire.Unregistered{Function: function, Changed: first.Changed}, err
 	}
-	wasHosted, isBack, err := r.undeploy(ctx, function, req.Origin)
+	wasHosted, isBack, err := r.undeploy(ctx, function, origin)
 	if err != nil || isBack {
 		return wire.Unregistered{Function: function, Changed: wasHosted}, err
 	}
-	result, err := r.entries.UpdateAlone(ctx, function, req.Origin, func(e *entry, at store.Position) (store.Decision, error) {
+	result, err := r.entries.UpdateAlone(ctx, function, origin, func(e *entry, at store.Position) (store.Decision, error) {
 		if isRunning := len(e.live(r.now())) > 0; isRunning && wasHosted { // the other replicas carry on
 			return store.Decision{}, nil
 		} else if isRunning {

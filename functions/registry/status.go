@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"muster/internal/custom"
+	"muster/internal/fn/backlog"
 	"muster/internal/parallel"
 	"muster/internal/release"
 	"muster/runtime"
@@ -25,12 +26,7 @@ func (r *registry) list(ctx context.Context, req *runtime.Request[wire.Page]) (a
 	if err != nil {
 		return nil, err
 	}
-	names, err := r.entries.Keys(ctx)
-	if err == nil && r.nodes != nil {
-		var deployed []string
-		deployed, err = r.deployments.Keys(ctx)
-		names = slices.Compact(slices.Sorted(slices.Values(append(names, deployed...))))
-	}
+	names, err := r.names(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -41,26 +37,42 @@ func (r *registry) list(ctx context.Context, req *runtime.Request[wire.Page]) (a
 		return nil, err
 	}
 	page.Functions, err = parallel.Map(ctx, names, func(ctx context.Context, function string) (wire.CustomFunction, error) {
-		s, err := r.statusOf(ctx, function, states[function])
+		s, err := r.statusOf(ctx, function, states[function], false)
 		s.Deployment = nil // a page has no room for it
-		return s, err
+		return s.CustomFunction, err
 	})
 	page.Functions = slices.DeleteFunc(page.Functions, func(f wire.CustomFunction) bool { return f.Function == "" })
 	return page, err
 }
 
-// statusOf returns the zero value for a function that was just removed.
-func (r *registry) statusOf(ctx context.Context, function string, h hosted) (s wire.CustomFunction, err error) {
+// names returns the sorted names of all functions, and of some that were removed.
+func (r *registry) names(ctx context.Context) ([]string, error) {
+	names, err := r.entries.Keys(ctx)
+	if err != nil || r.nodes == nil {
+		return names, err
+	}
+
+	deployed, err := r.deployments.Keys(ctx)
+	return slices.Compact(slices.Sorted(slices.Values(append(names, deployed...)))), err
+}
+
+// statusOf returns the zero value for a function that was just removed. Unless isDetailed is true, it reads
+// only what decides the function's state.
+func (r *registry) statusOf(ctx context.Context, function string, h hosted, isDetailed bool) (s wire.FunctionStatus, err error) {
 	stored, err := r.entries.View(ctx, function)
 	if err != nil && wire.AsError(err).Code == wire.CorruptRecord {
-		return wire.CustomFunction{Function: function, Problems: []string{wire.AsError(err).Message}}, nil
-	} else if err != nil || stored.Revision == 0 && !h.exists() {
+		s.Function, s.Problems = function, []string{wire.AsError(err).Message}
+		return s, nil
+	}
+	if err != nil || stored.Revision == 0 && !h.exists() {
 		return s, err
 	}
-	s = stored.Doc.status(function, r.now())
+
+	s.CustomFunction = stored.Doc.status(function, r.now())
+	hasOld := hasOldReplica(stored.Doc.live(r.now()))
 	if h.exists() {
 		s.Problems = slices.DeleteFunc(s.Problems, func(problem string) bool { return problem == noReplica })
-		h.addTo(&s, r.now().UTC())
+		h.addTo(&s.CustomFunction, r.now().UTC())
 		s.Versions, s.Problems = slices.Compact(slices.Sorted(slices.Values(s.Versions))), s.Problems[:min(len(s.Problems), custom.MaxProblems)]
 	}
 	s.Problems = slices.Concat(r.sourceProblems(ctx, function), s.Problems, r.lossProblems(ctx, function))
@@ -69,12 +81,28 @@ func (r *registry) statusOf(ctx context.Context, function string, h hosted) (s w
 	case err != nil:
 		s.Problems = append(s.Problems, wire.AsError(err).Message)
 	case info != nil: // the replicas report a missing bucket
-		addStorage(&s, info)
+		r.addStorage(ctx, &s, info, isDetailed)
+		addPause(&s.CustomFunction, custom.PauseOf(info.Config.Metadata), hasOld)
 		if !h.exists() && areAllBelow(release.PendingKeys, stored.Doc.live(r.now())) {
 			s.Problems = append(s.Problems, r.strandedProblems(ctx, function, info)...)
 		}
 	}
+
+	if isDetailed || len(s.Problems) == 0 {
+		addWaiting(&s, r.backlogOf(function).Survey(ctx, s.Replicas > 0 && !hasOld))
+	}
 	return s, nil
+}
+
+func addWaiting(s *wire.FunctionStatus, survey backlog.Survey) {
+	s.Waiting, s.Uncounted = survey.Waiting, survey.Uncounted
+	s.WaitingTriggers, s.WaitingEffects = backlog.Totals(survey.Waiting)
+
+	if s.Replicas == 0 || !s.Paused.IsZero() { // that explains why nothing moves
+		s.Problems = append(s.Problems, survey.Failures...)
+		return
+	}
+	s.Problems = append(s.Problems, survey.Problems()...)
 }
 
 // maxNamed is the most healthy functions that `muster status` lists by name.

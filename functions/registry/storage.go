@@ -3,7 +3,6 @@ package registry
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"muster/internal/ctxtime"
@@ -253,16 +252,4 @@ func limitWithin(quota int64, bucket reserve.Usage, storage int64, isRunning boo
 			health.FormatBytes(quota), custom.ReportLifetime)
 	}
 	return quota, nil
-}
-
-// addStorage adds the size of a function's bucket to its status.
-func addStorage(s *wire.CustomFunction, bucket *runtime.StreamInfo) {
-	u := reserve.UsageOf(bucket)
-	s.Bytes, s.MaxBytes = u.Bytes, u.Quota
-	if q := (health.Quota{Used: u.Bytes, Limit: u.Quota}); q.NearlyFull() {
-		s.Problems = append(s.Problems, fmt.Sprintf("its bucket is %d%% full, and new data is refused at %d%%; delete records, or raise its quota: %s",
-			int(100*q.Share()), reserve.AddPercent, custom.QuotaCommand(s.Function)))
-	} else if (health.Quota{Used: u.Bytes, Limit: u.Limit}).NearlyFull() {
-		s.Problems = append(s.Problems, "its bucket is nearly full at "+health.FormatBytes(u.Limit)+", and has not grown; if that lasts, raise --max-file-store, or remove a function with its data")
-	}
 }

@@ -1,6 +1,7 @@
 package custom
 
 import (
+	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -58,3 +59,8 @@ func TimerChangeOf(r wire.Revision) TimerChange {
 
 // CeilMilli returns t as Unix time in milliseconds, rounded up so that no timer is early.
 func CeilMilli(t time.Time) int64 { return t.Add(time.Millisecond - 1).UnixMilli() }
+
+// IsInternalTimer reports whether a key of the bucket holds one of Muster's own timers.
+func IsInternalTimer(key string) bool {
+	return strings.HasPrefix(key[strings.LastIndexByte(key, '.')+1:], "_")
+}

@@ -61,16 +61,17 @@ type Bucket struct {
 
 // bucketState is the result of one poll. It is immutable once published.
 type bucketState struct {
-	condition                   // err, which is nil if the bucket is usable, and any unexpected settings
-	denied        bool          // err is a lack of permission to use or create the bucket
-	server.Tip                  // the stream's creation time (Created) and last sequence at the last successful poll; zero before that
-	resets        uint64        // how often the bucket was recreated or lost its newest revisions
-	maxMsgSize    int32         // in bytes; -1 for the server's limit
-	replicas      int           // JetStream replicas of the stream
-	atomicPublish bool          // the stream accepts atomic batches
-	clockOffset   time.Duration // the server's clock minus the local clock
-	inconclusive  bool          // the poll timed out or could not confirm the leader, but the bucket still counts as usable
-	leaderUntil   time.Time     // no other leader can be elected before this time; zero if the stream has one replica
+	condition                       // err, which is nil if the bucket is usable, and any unexpected settings
+	denied        bool              // err is a lack of permission to use or create the bucket
+	server.Tip                      // the stream's creation time (Created) and last sequence at the last successful poll; zero before that
+	resets        uint64            // how often the bucket was recreated or lost its newest revisions
+	maxMsgSize    int32             // in bytes; -1 for the server's limit
+	replicas      int               // JetStream replicas of the stream
+	atomicPublish bool              // the stream accepts atomic batches
+	metadata      map[string]string // of the stream
+	clockOffset   time.Duration     // the server's clock minus the local clock
+	inconclusive  bool              // the poll timed out or could not confirm the leader, but the bucket still counts as usable
+	leaderUntil   time.Time         // no other leader can be elected before this time; zero if the stream has one replica
 }
 
 func newBucket(a *Account, spec spec.BucketSpec) *Bucket {
@@ -184,6 +185,7 @@ func (k *Bucket) poll(parent context.Context, old *bucketState) *bucketState {
 	}
 	state.clockOffset = server.Ahead(start, time.Now(), info.TimeStamp)
 	state.maxMsgSize, state.replicas = info.Config.MaxMsgSize, info.Config.Replicas
+	state.metadata = info.Config.Metadata
 	state.atomicPublish = info.Config.AllowAtomicPublish
 	if state.err = server.CheckLeaderVersion(info.Config); state.err == nil { // an error if the server is too old
 		state.mismatches = describeDifferences(k.stream, differences(want, info.Config))

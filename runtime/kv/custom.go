@@ -121,6 +121,9 @@ func (a *Account) Permits(ctx context.Context, subject string) bool {
 	return a.permissions(ctx).Covers(subject)
 }
 
+// Metadata returns that of the bucket's stream at the last successful poll. The caller must not change it.
+func (k *Bucket) Metadata() map[string]string { return k.state.Load().metadata }
+
 // Purge removes the revisions up to last of the keys that match filter. It writes no marker.
 func (k *Bucket) Purge(ctx context.Context, filter string, last uint64) error {
 	body := fmt.Appendf(nil, `{"filter":%q,"seq":%d}`, wire.KeySubject(k.spec.Name, filter), last+1)

@@ -21,13 +21,14 @@ import (
 // the messages. Durable never reconfigures an existing consumer: if the settings differ from the
 // desired ones, it logs the differences and returns them from [Durable.Problem].
 type Durable struct {
-	link    *link.Link
-	source  Source // the cached state of the stream
-	stream  string
-	desired jetstream.ConsumerConfig
-	state   *link.Poller[durableState] // runs poll periodically and caches its result
-	wake    []func()                   // wakes each Puller of this consumer
-	paused  atomic.Bool                // this replica does not pull; see SetPaused
+	link     *link.Link
+	source   Source // the cached state of the stream
+	stream   string
+	desired  jetstream.ConsumerConfig
+	state    *link.Poller[durableState] // runs poll periodically and caches its result
+	wake     []func()                   // wakes each Puller of this consumer
+	paused   atomic.Bool                // this replica does not pull; see SetPaused
+	mustWait func() bool                // may be nil; see PauseWhile
 }
 
 // durableState is the result of one poll of the consumer.
@@ -69,7 +70,14 @@ func (q *Durable) SetPaused(paused bool) {
 	}
 }
 
+// PauseWhile also pauses pulling while mustWait, which may be nil, returns true. Pullers ask it at least once a
+// second. Call PauseWhile before [Durable.Run].
+func (q *Durable) PauseWhile(mustWait func() bool) { q.mustWait = mustWait }
+
 func (q *Durable) usable() bool {
+	if q.mustWait != nil && q.mustWait() {
+		return false
+	}
 	return q.state.Load().problem == "" && !q.paused.Load() && q.link.NC.IsConnected()
 }
 

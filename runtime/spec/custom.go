@@ -75,6 +75,8 @@ func (g *grants) addProvisioning() {
 		// the reply subject of each one, at a cost that is quadratic in their number.
 		wire.AckSubjects("*", "*"),
 	)
+	// The registry drops the work of a paused function, and dead-letters that of a removed one.
+	g.publish(wire.APIPurge("*"), wire.KeySubject("*", custom.PendingKeys))
 	// The registry makes the sends whose replies a function awaits. It could trigger those ops anyway.
 	g.publish(wire.Subject("*", "*", "*"), wire.Subject(wire.Declare, "*", "*", "*"), wire.Subject(wire.Resolve, "*", "*", "*"))
 	g.subscribe(custom.RegistryReplies + ".>")

@@ -66,6 +66,9 @@ type Function struct {
 	// this build does not know its op or its fields. Another build may.
 	Postponed func(in *Inbound, reason *wire.Error)
 
+	// Paused, if not nil, reports whether the triggers and jobs of a custom function must wait.
+	Paused func() bool
+
 	// Provisions means that the function creates and reads the streams of custom functions.
 	Provisions bool
 

@@ -105,6 +105,7 @@ func New(fn *spec.Function, a *kv.Account, log *slog.Logger, counts *Counts, ser
 		t.ops[fn.PrivateOps[i].Name] = &fn.PrivateOps[i]
 	}
 	t.consumer = queue.NewDurable(t.link, t.stream, wire.StreamTriggers, ConsumerConfig(fn.Name))
+	t.consumer.PauseWhile(fn.Paused)
 	go t.sendHeartbeats()
 	return t
 }

@@ -22,6 +22,10 @@ const (
 	maxLookaheadBytes = 32 << 20
 )
 
+// pausedDelay outlasts the pull requests that were sent before a pause, so that a trigger which is returned
+// does not use up its deliveries.
+const pausedDelay = 6 * time.Second
+
 // jobLimits apply to each destination of a function's jobs.
 var jobLimits = lanes.Limits{Turns: maxConcurrent, Batch: 1}
 
@@ -81,6 +85,9 @@ func (t *Triggers) takeTurn(_ string, deliveries []*Delivery) lanes.Result {
 
 		switch e := d.checkLimits(r.op, r.in, r.in.Arrived); {
 		case !d.Owned():
+			d.finish()
+		case t.fn.Paused != nil && t.fn.Paused():
+			d.Nak(pausedDelay)
 			d.finish()
 		case e != nil: // it has expired while it waited
 			d.deadLetter(e)

@@ -21,7 +21,7 @@ import (
 // that must not exist yet, so there is only one.
 
 const (
-	donePrefix = "_done."
+	donePrefix = custom.DonePrefix
 	// lastAttemptWithin exceeds the time in which the runtime would dead-letter a job instead of retrying it.
 	lastAttemptWithin = 5 * time.Minute
 	sendTimeout       = 10 * time.Second
@@ -29,7 +29,7 @@ const (
 
 // await makes one attempt at an awaited effect or send.
 func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err error) {
-	a := r.Body
+	a, drop := r.Body, h.pause().Drop
 	defer func() { h.problems.delivered(r.Origin.Cause, a.Name(), r.Header, err) }()
 	done, err := store.Read(ctx, h.bucket, donePrefix+r.Origin.RequestID)
 	if err != nil || !done.Absent() {
@@ -66,6 +66,10 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 	marker := store.Entry{Key: donePrefix + r.Origin.RequestID, Follows: done.Revision, TTL: store.TriggerIdempotencyTTL}
 	// Retry the write here, because a retry of the job would run the effect again.
 	for failures := 0; ; failures++ {
+		if h.pause().Drop != drop { // an operator has deleted the job
+			return nil
+		}
+
 		err := h.write(context.WithoutCancel(ctx), append(entries, marker)...)
 		if _, isConflict := errors.AsType[*store.Conflict](err); err == nil {
 			return nil

@@ -13,6 +13,7 @@
 //	_lease.work          the replica that runs the pending keys (pending_lease.go)
 //	_out.<id>            messages that become triggers: replays, and all while a replica lacks pending keys (outbox.go)
 //	_timer.<key>.<name>  a timer (timers.go)
+//	_overdue.timers      how many timers are overdue, for status (timer_overdue.go)
 //	_source.<subject>    when a subscription's latest batch was first relayed (sources.go)
 //	_cursor.<kind>       how far a reaction has read its events (reactions.go)
 //	_keys.<id>           a node of the sorted index of the records' keys (key_index.go)
@@ -34,6 +35,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/fn/core"
+	"muster/internal/fn/letter"
 	"muster/internal/fn/share"
 	"muster/internal/scan"
 	"muster/runtime"
@@ -66,6 +68,8 @@ type host struct {
 	space      *space
 	sources    *sources
 	meter      *share.Meter
+	letters    letter.Sender
+	finished   finishedWork
 	index      *keyIndex
 }
 
@@ -85,6 +89,8 @@ func newHost(def *core.Function, bus *runtime.Bus, log *slog.Logger) *host {
 	}, store.Config{EventType: custom.EventType(def.Name)})
 	h.timers, h.space, h.sources = newTimers(h), newSpace(h), newSources(h)
 	h.meter = newMeter(h)
+	h.letters = letter.Sender{Function: def.Name, Now: h.now, MaxPayload: bus.Conn().MaxPayload}
+	h.finished = newFinishedWork(def.Name)
 	for _, kind := range slices.Sorted(maps.Keys(def.Reactions)) {
 		h.reactions = append(h.reactions, &reaction{host: h, kind: kind})
 	}
@@ -97,9 +103,11 @@ func (h *host) function(version string) spec.Function {
 	f.Version, f.Description = version, "a custom function with one record for each "+h.def.Key
 	f.Ops, f.PrivateOps = h.ops()
 	f.Jobs, f.Preferred, f.Postponed = h.jobs(), h.preferred.Store, h.postponed
+	f.Paused = h.isPaused
 	f.Tasks = []func(context.Context){
 		h.scheduler.run, h.index.maintain,
 		h.relay, h.timers.follow, h.timers.run, h.runSchedules, h.expire, h.checkRecords, h.awaitSeed, h.space.run, h.sources.run, h.sources.keepRoom,
+		h.timers.reportOverdue,
 		func(ctx context.Context) { h.publishDefinition(ctx, f) },
 	}
 	for _, r := range h.reactions {

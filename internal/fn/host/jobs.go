@@ -2,16 +2,15 @@ package host
 
 import (
 	"context"
-	"encoding/base64"
 	"maps"
 	"slices"
-	"strconv"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
 	"muster/internal/custom"
 	"muster/internal/fn/core"
+	"muster/internal/fn/letter"
 	"muster/runtime/spec"
 	"muster/runtime/store"
 	"muster/wire"
@@ -19,12 +18,8 @@ import (
 
 // A job is a trigger for the function's second consumer. Effects are jobs. The other jobs exist so
 // that every dead letter of the function can be replayed. Their names have an underscore, which
-// those of effects cannot have.
-const (
-	jobResend     = "failed_send"      // the body is a core.Message, which is sent again
-	jobUnreadable = "unreadable_entry" // a replay sends the entry's messages if this build can decode them
-	jobReaction   = "on_"              // followed by a kind; the body is a custom.Transition
-)
+// those of effects cannot have. Package letter names two more.
+const jobReaction = "on_" // followed by a kind; the body is a custom.Transition
 
 // addJob returns all with one more job. The job decides itself when to give up, so that the runtime does
 // not retry it while it still runs.
@@ -68,7 +63,7 @@ func (h *host) jobs() (all []spec.Op) {
 	for _, r := range h.reactions {
 		add(jobReaction+r.kind, replay, r.replay)
 	}
-	add(jobUnreadable, replay, func(ctx context.Context, _, _ string, body []byte) error {
+	add(letter.JobUnreadable, replay, func(ctx context.Context, _, _ string, body []byte) error {
 		var entry struct {
 			Value []byte `json:"value"`
 		}
@@ -78,7 +73,7 @@ func (h *host) jobs() (all []spec.Op) {
 		}
 		return h.resend(ctx, slices.DeleteFunc(messages, func(m core.Message) bool { return isMalformed(&m) }))
 	})
-	add(jobResend, replay, func(ctx context.Context, _, _ string, body []byte) error {
+	add(letter.JobResend, replay, func(ctx context.Context, _, _ string, body []byte) error {
 		var m core.Message
 		if json.Unmarshal(body, &m) != nil || isMalformed(&m) {
 			return wire.Invalid("", "the body is not a send")
@@ -107,32 +102,4 @@ func (h *host) runEffect(ctx context.Context, effect *core.Effect, id, key strin
 		err = wire.Errorf(wire.Unavailable, "the replica has stopped during the attempt: %s", wire.AsError(err).Message)
 	}
 	return result.([]byte), err
-}
-
-// deadJob returns a dead letter whose replay runs a job.
-func (h *host) deadJob(job, id, key string, body jsontext.Value, e *wire.Error) core.Message {
-	return core.Message{
-		ID: id, Queue: custom.Jobs(h.def.Name), Op: job, Keys: custom.JobKeys(wire.EscapeKey(key)), Body: body, Created: h.now(),
-		Failure: &core.Failure{Code: e.Code, Message: e.Message},
-	}
-}
-
-// failedSend returns the dead letter for a send that cannot be published. It is not under the
-// target's subject, or a replay by an operator would bypass the function's permissions.
-func (h *host) failedSend(m core.Message, e *wire.Error) core.Message {
-	body, err := json.Marshal(m)
-	if err != nil { // a build of version 3 has stored a body that is nested almost too deeply
-		body, e = m.Body, wire.Errorf(e.Code, "%s; the send cannot be replayed", e.Message)
-	}
-	// The id differs for each failure, so that a replay that fails is not dropped as a duplicate.
-	return h.deadJob(jobResend, m.ID+"-"+strconv.FormatInt(m.Created.UnixNano(), 36), m.Queue, body, e)
-}
-
-// unreadable returns the dead letter that preserves an entry of the outbox or a timer which cannot be
-// decoded.
-func (h *host) unreadable(entry wire.Revision) core.Message {
-	body := []byte(`{"value":"` + base64.StdEncoding.EncodeToString(entry.Value) + `"}`)
-	e := wire.Errorf(wire.CorruptRecord, "key %s of bucket %s cannot be decoded, and was moved here", entry.Key, h.bucket.Bucket())
-	revision := strconv.FormatUint(entry.Revision, 10)
-	return h.deadJob(jobUnreadable, strconv.FormatInt(entry.Time.UnixNano(), 36)+"-"+revision, revision, body, e)
 }

@@ -66,7 +66,7 @@ type outboxTarget struct {
 // relay publishes the outbox's messages until ctx ends.
 func (h *host) relay(ctx context.Context) {
 	for ctx.Err() == nil {
-		if h.preferred.Load() {
+		if h.relays() {
 			r := outboxRelay{follower: follower{host: h, filter: outboxPrefix + "*", wake: h.outboxWake}, targets: map[string]*outboxTarget{}}
 			r.run(ctx)
 		}
@@ -85,7 +85,7 @@ func (r *outboxRelay) run(ctx context.Context) {
 	}()
 
 	var lastRead time.Time
-	for hasMore := false; ctx.Err() == nil && r.preferred.Load(); {
+	for hasMore := false; ctx.Err() == nil && r.relays(); {
 		if time.Since(r.purgedAt) >= purgeInterval {
 			r.purgePrefix(ctx)
 			r.purgeOvertakers(ctx)
@@ -139,7 +139,7 @@ func (r *outboxRelay) readOn(ctx context.Context) {
 func (r *outboxRelay) messagesIn(entry wire.Revision) map[string][]core.Message {
 	var messages []*core.Message
 	if !entry.Marker && (json.Unmarshal(entry.Value, &messages) != nil || slices.ContainsFunc(messages, isMalformed)) {
-		messages = []*core.Message{new(r.unreadable(entry))}
+		messages = []*core.Message{new(r.letters.Unreadable(entry))}
 	}
 
 	byQueue := map[string][]core.Message{}

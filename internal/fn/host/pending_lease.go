@@ -72,6 +72,8 @@ func (s *scheduler) run(ctx context.Context) {
 			}
 		}
 
+		s.awaitResume(ctx)
+
 		last := s.bucket.LastPoll().Last
 		hasWork, err := s.hasPendingKeys(ctx)
 		if err == nil && !hasWork {
@@ -130,7 +132,7 @@ func (s *scheduler) tryTerm(ctx context.Context) bool {
 	if !stored.Absent() {
 		s.load.Store(lease.Load)
 	}
-	if !s.candidate.ShouldTake(lease, stored.Time, s.preferred.Load(), s.now()) {
+	if s.isPaused() || !s.candidate.ShouldTake(lease, stored.Time, s.preferred.Load(), s.now()) {
 		return false
 	}
 
@@ -165,7 +167,7 @@ func (t *term) hold(ctx context.Context) bool {
 		if t.wasReset() {
 			return false
 		}
-		if t.isIdle() || !t.candidate.ShouldKeep(t.preferred.Load(), t.now()) {
+		if t.isIdle() || t.isInterrupted() || !t.candidate.ShouldKeep(t.preferred.Load(), t.now()) {
 			return true
 		}
 		if time.Since(renewedAt) < pending.RenewEvery {

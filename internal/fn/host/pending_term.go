@@ -30,6 +30,7 @@ type term struct {
 	*scheduler
 	inherited     custom.Lease // from the previous holder
 	resets        uint64       // see [follower]
+	dropAtStart   string       // see [custom.Pause]
 	leaseRevision uint64
 	trustedUntil  atomic.Int64 // on the clock of [pulse.Uptime]
 	ownWrites     pending.OwnWrites
@@ -56,7 +57,7 @@ type entry struct {
 func newTerm(s *scheduler, inherited custom.Lease, revision uint64) *term {
 	slices.Sort(inherited.Running)
 	return &term{
-		scheduler: s, inherited: inherited, resets: s.bucket.LastPoll().Past, leaseRevision: revision,
+		scheduler: s, inherited: inherited, resets: s.bucket.LastPoll().Past, dropAtStart: s.pause().Drop, leaseRevision: revision,
 		lacksSpace: make(chan struct{}, 1), ended: make(chan struct{}),
 		index: pending.NewIndex(), activeAt: time.Now(), runners: map[pending.Route]*lanes.Runner[*entry]{}, attempting: map[uint64]bool{},
 	}
@@ -160,10 +161,10 @@ func (t *term) decode(r wire.Revision, isRestored bool) pending.Work {
 	w, ok := pending.Decode(t.def.Name, r.Value)
 	switch {
 	case !ok:
-		return pending.Work{Message: t.unreadable(r)}
+		return pending.Work{Message: t.letters.Unreadable(r)}
 	case isRestored && w.Failure == nil:
 		e := wire.Errorf(wire.Unavailable, "it was pending in a restored backup, and may have been done since; replay it if it is still wanted")
-		return pending.Work{Message: t.deadLetter(w.Message, e)}
+		return pending.Work{Message: t.letters.Dead(w.Message, e)}
 	}
 	return w
 }
@@ -184,7 +185,7 @@ func (t *term) runnerFor(route pending.Route) *lanes.Runner[*entry] {
 		limits, carryOut = requestLimits, t.callTurn
 	}
 
-	t.runners[route] = lanes.NewRunner(limits, func(_ string, entries []*entry) lanes.Result { return t.takeTurn(entries, carryOut) })
+	t.runners[route] = lanes.NewRunner(limits, func(_ string, entries []*entry) lanes.Result { return t.takeTurn(route, entries, carryOut) })
 	return t.runners[route]
 }
 

@@ -3,11 +3,9 @@ package host
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"muster/internal/ctxtime"
-	"muster/internal/custom"
 	"muster/internal/fn/core"
 	"muster/internal/fn/pending"
 	"muster/internal/lanes"
@@ -36,7 +34,7 @@ func (l loaded) name() string {
 func (e *entry) stored() wire.Revision { return wire.Revision{Key: e.Key, Revision: e.Revision} }
 
 // takeTurn loads the first entries of a lane, and passes those that are unfinished to carryOut.
-func (t *term) takeTurn(entries []*entry, carryOut func(context.Context, []loaded) lanes.Result) lanes.Result {
+func (t *term) takeTurn(route pending.Route, entries []*entry, carryOut func(context.Context, []loaded) lanes.Result) lanes.Result {
 	ctx := t.turnsCtx
 	all, skipped, err := t.loadFirst(ctx, entries)
 	if err != nil {
@@ -51,6 +49,7 @@ func (t *term) takeTurn(entries []*entry, carryOut func(context.Context, []loade
 	if ctx.Err() == nil { // an earlier holder may purge their markers before this one has read them
 		t.forget(all[:result.Finished])
 	}
+	t.finished.addPending(route, result.Finished)
 	result.Finished += skipped
 
 	for _, e := range entries[:result.Finished] {
@@ -250,20 +249,11 @@ func (h *host) sequel(w pending.Work, result []byte, err error) *core.Message {
 	messages, isHandled, err := h.def.Outcome(w.Request, in, result, failure)
 	switch {
 	case err != nil:
-		return new(h.deadLetter(w.Message, wire.AsError(err)))
+		return new(h.letters.Dead(w.Message, wire.AsError(err)))
 	case !isHandled:
-		return new(h.deadLetter(w.Message, failure))
+		return new(h.letters.Dead(w.Message, failure))
 	case len(messages) == 0:
 		return nil
 	}
 	return &messages[0]
-}
-
-// deadLetter returns m as a dead letter, whose replay has the same id.
-func (h *host) deadLetter(m core.Message, e *wire.Error) core.Message {
-	if m.Queue != h.def.Name && m.Queue != custom.Jobs(h.def.Name) {
-		return h.failedSend(m, e)
-	}
-	m.Failure = &core.Failure{Code: e.Code, Message: strings.ToValidUTF8(e.Message, "\uFFFD")}
-	return m
 }

@@ -44,7 +44,7 @@ func queueOf(m core.Message) string {
 func (h *host) publishInOrder(ctx context.Context, messages []core.Message) (published int, err error) {
 	msgs := make([]*nats.Msg, len(messages))
 	for i, m := range messages {
-		msgs[i] = h.natsMessage(m)
+		msgs[i] = h.letters.Event(m)
 	}
 
 	// A denied publish gets no reply and costs a timeout, so each op is tried only once.
@@ -75,7 +75,7 @@ func (h *host) publishInOrder(ctx context.Context, messages []core.Message) (pub
 		default:
 			return published, err
 		}
-		if err := h.publish(ctx, h.failedSend(messages[published], reason)); err != nil {
+		if err := h.publish(ctx, h.letters.FailedSend(messages[published], reason)); err != nil {
 			return published, err
 		}
 	}

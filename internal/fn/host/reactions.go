@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	cursorPrefix = "_cursor."
+	cursorPrefix = custom.CursorPrefix
 	eventsPoll   = 250 * time.Millisecond
 	// A cursor is saved with every send. Without sends, it is saved after saveMoved if it has moved,
 	// and otherwise after saveIdle.
@@ -56,6 +56,7 @@ func (r *reaction) check() spec.Check {
 
 // run processes events until ctx ends.
 func (r *reaction) run(ctx context.Context) {
+	drop := r.pause().Drop
 	for ctx.Err() == nil {
 		var more bool
 		var err error
@@ -66,7 +67,12 @@ func (r *reaction) run(ctx context.Context) {
 			} else {
 				r.started.Store(new(""))
 			}
-		case r.preferred.Load():
+		case r.pause().Drop != drop: // the cursor is gone, and the next one must precede the events from now on
+			latest := r.pause().Drop
+			if r.load(ctx) == nil {
+				drop = latest
+			}
+		case r.relays():
 			more, err = r.step(ctx)
 			if ctx.Err() == nil {
 				r.problems.attempted(cursorPrefix+r.kind, "the reaction to "+r.kind, err)
@@ -153,7 +159,7 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 	var entries []store.Entry
 	if page.Gap {
 		e := wire.Errorf(wire.RevisionNotFound, "events of the kind %s since %s were discarded before the reaction could read them", r.kind, r.cursor.Time.Format(time.RFC3339))
-		entry, err := outboxEntry([]core.Message{r.deadJob(jobReaction+r.kind, "gap-"+strconv.FormatInt(r.cursor.Time.UnixNano(), 36), "gap", []byte("{}"), e)})
+		entry, err := outboxEntry([]core.Message{r.letters.DeadJob(jobReaction+r.kind, "gap-"+strconv.FormatInt(r.cursor.Time.UnixNano(), 36), "gap", []byte("{}"), e)})
 		if err != nil {
 			return false, err
 		}
@@ -242,7 +248,7 @@ func (r *reaction) react(e custom.Event) (entries []store.Entry, err error) {
 	if encodeErr != nil {
 		body = []byte("{}")
 	}
-	job := r.deadJob(jobReaction+r.kind, e.ID, in.Key, body, wire.AsError(err))
+	job := r.letters.DeadJob(jobReaction+r.kind, e.ID, in.Key, body, wire.AsError(err))
 	if wire.AsError(err).Retryable() { // a later build has written the record, and the job waits for that build
 		job.Failure = nil
 	} else {

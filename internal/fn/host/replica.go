@@ -65,6 +65,7 @@ func Open(ctx context.Context, def *core.Function, o Options) (*Replica, error) 
 		h.preferred.Store(!o.Placement().Defers)
 	}
 	r := &Replica{Metrics: prometheus.NewRegistry(), reporter: newReporter(h, h.function(o.Version)), flushSpans: flushSpans, opened: time.Now()}
+	r.Metrics.MustRegister(h.finished)
 	r.Metrics.MustRegister(prometheus.NewGaugeFunc(
 		prometheus.GaugeOpts{Name: "muster_timers", Help: "Timers that have not fired yet.", ConstLabels: prometheus.Labels{"function": def.Name}},
 		func() float64 { return float64(h.timers.count()) },

@@ -44,7 +44,7 @@ func (h *host) runSchedules(ctx context.Context) {
 		h.dropTicks(ctx, func(stored wire.Revision, _ custom.Tick) bool { return stored.Time.Before(started) })
 	}
 	for ctxtime.Sleep(ctx, abandonedAfter) {
-		if h.preferred.Load() {
+		if h.preferred.Load() && !h.isPaused() {
 			h.dropTicks(ctx, func(_ wire.Revision, tick custom.Tick) bool { return h.now().Sub(tick.Due) > abandonedAfter })
 		}
 	}
@@ -94,10 +94,10 @@ func (h *host) tick(ctx context.Context, s core.Schedule, isLast bool) (wait tim
 	case stored.Absent():
 		return 0, h.write(ctx, following(stored, next))
 	case json.Unmarshal(stored.Value, &tick) != nil:
-		return 0, h.enqueue(ctx, []core.Message{h.unreadable(stored)}, following(stored, next))
+		return 0, h.enqueue(ctx, []core.Message{h.letters.Unreadable(stored)}, following(stored, next))
 	case tick.Due.After(now):
 		return min(tick.Due.Sub(now), tickRecheck), nil
-	case !h.preferred.Load() && now.Sub(tick.Due) < standbyDelay:
+	case h.isPaused(), !h.preferred.Load() && now.Sub(tick.Due) < standbyDelay:
 		return time.Second, nil
 	}
 	timer := core.Timer{ID: "tick-" + s.ID() + "-" + strconv.FormatInt(tick.Due.Unix(), 10), Due: tick.Due, Op: s.Op, Body: []byte(core.TickBody)}

@@ -16,6 +16,7 @@ import (
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
 	"muster/internal/fn/core"
+	"muster/internal/fn/letter"
 	"muster/internal/fn/source"
 	"muster/runtime/server"
 	"muster/runtime/spec"
@@ -91,11 +92,11 @@ func (s *sources) run(ctx context.Context) {
 		if hasMessages {
 			signal(s.hasMessages)
 		}
-		if !hasMessages || !s.preferred.Load() {
+		if !hasMessages || !s.relays() {
 			clear(s.ahead)
 		}
 
-		if info != nil && s.preferred.Load() {
+		if info != nil && s.relays() {
 			moved, err := s.relayAll(ctx, info)
 			if moved {
 				s.movedAt = time.Now()
@@ -222,7 +223,7 @@ func (s *sources) reject(ctx context.Context, m wire.Revision, e *wire.Error) er
 	if err != nil {
 		return fmt.Errorf("encode a dead letter: %w", err)
 	}
-	return s.publish(ctx, s.deadJob(jobUnreadable, "in-"+storedID(m), "message", body, e))
+	return s.publish(ctx, s.letters.DeadJob(letter.JobUnreadable, "in-"+storedID(m), "message", body, e))
 }
 
 // next implements [scan.Next]. The result's Key is the message's whole subject.

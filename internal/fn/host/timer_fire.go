@@ -40,7 +40,7 @@ func (t *timers) fire(parent context.Context, w *waiting) (again bool) {
 		return w.failures == 0 // check twice, because a deposed leader may not have the timer yet
 	case stored.Marker:
 	case json.Unmarshal(stored.Value, &timer) != nil:
-		err = t.drop(ctx, stored, t.unreadable(stored))
+		err = t.drop(ctx, stored, t.letters.Unreadable(stored))
 	case timer.Due.After(t.now()):
 		return true // it was replaced, or the estimate of the server's clock has changed
 	case name == compactTimer:
@@ -90,6 +90,7 @@ func (h *host) runDue(ctx context.Context, d due, isLast bool) error {
 		endSpan(err)
 	default:
 		endSpan(b.outcomes[0])
+		h.finished.add(wire.WaitingTimers, 1)
 		if b.outcomes[0] != nil {
 			h.log.Warn("timer failed", "key", d.key, "timer", d.by, "cause", b.outcomes[0])
 		}

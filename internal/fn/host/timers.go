@@ -82,10 +82,13 @@ type timers struct {
 	queue timerQueue
 	// lateFiredAt is when another replica last removed a timer that was long overdue.
 	lateFiredAt time.Time
+	// begun holds the due times of the timers that have left the queue, or are in it for a retry.
+	begun   map[string]int64
+	firedAt time.Time // when the latest of them ended
 }
 
 func newTimers(h *host) *timers {
-	t := &timers{host: h, written: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+	t := &timers{host: h, written: make(chan struct{}, 1), changed: make(chan struct{}, 1), begun: map[string]int64{}}
 	limits := lanes.Records
 	limits.Batch = 1
 	t.firing = lanes.NewRunner(limits, t.takeTurn)
@@ -102,7 +105,14 @@ func (t *timers) count() int {
 // follow keeps the queue up to date with the bucket until ctx ends.
 func (t *timers) follow(ctx context.Context) {
 	f := follower{host: t.host, filter: custom.TimerKeys, wake: t.written, catchUp: t.loadPage}
+	start, drop := f, t.pause().Drop
 	for ctx.Err() == nil {
+		if latest := t.pause().Drop; latest != drop { // a purge leaves no markers to follow
+			f, drop = start, latest
+			t.loaded.Store(false)
+			t.forgetAll()
+		}
+
 		for _, r := range f.next(ctx) {
 			r.Key = strings.Clone(r.Key)
 			t.update(custom.TimerChangeOf(r))
@@ -146,6 +156,7 @@ func (t *timers) update(changes ...custom.TimerChange) {
 		if w := t.queue.byKey[c.Key]; w != nil && w.due < late {
 			t.lateFiredAt = time.Now()
 		}
+		delete(t.begun, c.Key)
 		if c.Removed {
 			t.queue.remove(c.Key)
 		} else {
@@ -183,7 +194,7 @@ func (t *timers) run(ctx context.Context) {
 // startDue moves the due timers to t.firing, and returns how long to wait until the next call.
 func (t *timers) startDue() time.Duration {
 	maxWait := t.checkPause(2 * pollInterval) // after which this replica may have become the preferred writer
-	if t.bucket.Usable() != nil {
+	if t.bucket.Usable() != nil || t.isPaused() {
 		return maxWait
 	}
 
@@ -193,6 +204,9 @@ func (t *timers) startDue() time.Duration {
 		w, wait := t.queue.popDue(horizon, maxWait)
 		if w == nil {
 			return wait
+		}
+		if w.failures == 0 {
+			t.begun[w.key] = w.due
 		}
 		key, _ := splitTimerKey(w.key)
 		t.firing.Add(key, &lanes.Item[*waiting]{Value: w}, time.Time{})
@@ -211,21 +225,25 @@ func (t *timers) horizon() time.Time {
 }
 
 func (t *timers) takeTurn(_ string, due []*waiting) lanes.Result {
-	w := due[0]
-	if !t.leaveToPreferred(w) && t.fire(t.scheduler.turnsCtx, w) {
+	switch w := due[0]; {
+	case t.putBack(w):
+	case t.fire(t.scheduler.turnsCtx, w):
 		t.retryLater(w)
 		signal(t.changed)
+	default:
+		t.ended(w)
 	}
 	return lanes.Result{Finished: 1}
 }
 
-// leaveToPreferred returns a timer to the queue if this replica has lost its role while the timer waited for
-// its turn, and reports whether it has.
-func (t *timers) leaveToPreferred(w *waiting) bool {
+// putBack returns a timer to the queue if this replica has lost its role, or was paused, while the timer
+// waited for its turn. It reports whether it has done so.
+func (t *timers) putBack(w *waiting) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if t.preferred.Load() || w.due <= t.horizon().UnixMilli() {
+	isOwn := t.preferred.Load() || w.due <= t.horizon().UnixMilli()
+	if isOwn && !t.isPaused() {
 		return false
 	}
 	if t.queue.byKey[w.key] == nil {

@@ -27,7 +27,8 @@ type Item struct {
 // queue is the state of one route.
 type queue struct {
 	items  int
-	cached int // bytes
+	cached int       // bytes
+	moved  time.Time // when an item last finished
 	cause  string
 	failed *Item // has failed with cause
 }
@@ -81,6 +82,7 @@ func (x *Index) AddMarker(r wire.Revision) { x.advance(r).markers++ }
 
 func (x *Index) advance(r wire.Revision) *segment {
 	if earlier := x.items[r.Key]; earlier != nil {
+		earlier.queue.moved = r.Time.UTC()
 		x.Forget(earlier)
 	}
 
@@ -138,7 +140,7 @@ func (x *Index) Waiting() []wire.WaitingWork {
 	for _, route := range slices.SortedFunc(maps.Keys(x.queues), Route.Compare) {
 		if q := x.queues[route]; q.items > 0 {
 			rows[q] = len(all)
-			all = append(all, wire.WaitingWork{Kind: route.Kind, To: route.To, Cause: q.cause})
+			all = append(all, wire.WaitingWork{Kind: route.Kind, To: route.To, Moved: q.moved, Cause: q.cause})
 		}
 	}
 

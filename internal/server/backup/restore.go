@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/ctxtime"
+	"muster/internal/custom"
 	"muster/internal/reserve"
 	"muster/wire"
 )
@@ -97,6 +98,9 @@ func (f *File) configs(settings []jetstream.StreamConfig) (all []jetstream.Strea
 			config.MaxAge = s.config.MaxAge
 		}
 		config.Replicas, config.Storage, config.Placement, config.Metadata = 1, jetstream.FileStorage, nil, reserve.QuotaMetadata(s.config)
+		if pause := custom.PauseOf(s.config.Metadata); pause.IsOn() {
+			config.Metadata = pause.In(config.Metadata)
+		}
 		config.MaxBytes = -1 // JetStream creates and replicates a stream only in unreserved space
 		all = append(all, config)
 	}

@@ -92,11 +92,17 @@ func privateOps() []string {
 }
 
 // registryExceptions returns what the registry's wildcards for custom functions match, and must not
-// reach: the settings of the built-in streams, secrets, and the subjects of events.
-func registryExceptions() []string {
+// reach: the settings and contents of the built-in streams, secrets, and the subjects of events. granted
+// holds the user's permissions, in which another function may name one of those streams.
+func registryExceptions(granted []string) []string {
 	all := []string{wire.EventSubject("*", "*"), wire.Subject(wire.Secret, "*", "*")}
 	for _, stream := range runtime.Topology(builtin.OnNodes(), 1) {
 		all = append(all, wire.APIStreamUpdate(stream.Name))
+
+		purge := wire.APIPurge(stream.Name)
+		if stream.Name != wire.StreamTriggers && !slices.Contains(granted, purge) {
+			all = append(all, purge)
+		}
 	}
 	return all
 }

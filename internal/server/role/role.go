@@ -208,7 +208,7 @@ func (r Role) builtInPermissions() runtime.Permissions {
 		p.Publish = union(p.Publish, []string{custom.ImportedReplies})
 	}
 	if r.Kind == Function && (r.Names[0] == AllFunctions || r.Names[0] == wire.Registry) {
-		p.Deny = registryExceptions()
+		p.Deny = registryExceptions(p.Publish)
 	}
 	if r.Kind == Sled && len(r.Names) == 3 { // this sled also connects as the hive names[2]
 		h := Role{Kind: Hive, Names: r.Names[2:]}.Permissions()

@@ -46,6 +46,9 @@ type Client struct {
 	// The op that the command is for, if any. FindOp does not know those of custom functions.
 	Function string
 	Op       *spec.Op
+
+	// NoResend makes a request wait for its reply without sending copies. An outage is still retried.
+	NoResend bool
 }
 
 // New validates the values of --timeout and --id, and returns a client that has not connected

@@ -92,6 +92,8 @@ func (c *Client) allowResend(ctx context.Context, subject string) (_ context.Con
 	switch {
 	case op == nil:
 		return ctx, id, false
+	case c.NoResend:
+		return ctx, id, true
 	case op.Command.Timeout > 0: // it scans the fleet, or waits for a hive
 		return resend.AllowSlow(ctx, min(op.Command.Timeout, c.timeout)/16), id, true
 	}

@@ -32,6 +32,8 @@ type Command struct {
 	Status   status   `cmd:"" help:"Show one function's health, queues, failures and schedules."`
 	History  history  `cmd:"" help:"List the changes to a function's records, newest first."`
 	Timers   timers   `cmd:"" help:"List waiting timers and schedules' ticks, soonest first."`
+	Pause    pause    `cmd:"" help:"Stop a function's queued work, and optionally delete it."`
+	Resume   resume   `cmd:"" help:"Continue a paused function's queued work."`
 	Quota    quota    `cmd:"" help:"Set how much a function may store."`
 	Remove   remove   `cmd:"" help:"Retire a deployed or stopped function, and optionally delete its data."`
 }
@@ -70,6 +72,11 @@ func ask[Reply any](ctx context.Context, std cli.Streams, n Named, client *calle
 		return decoded, cli.Exit(cli.Refused, fmt.Errorf("encode the request: %w", err))
 	}
 	response, err := client.Send(ctx, n.subject(op), data)
+	return show(std, n, op, response, err, table)
+}
+
+// show is the part of [ask] that follows [caller.Client.Send].
+func show[Reply any](std cli.Streams, n Named, op string, response []byte, err error, table func(Reply, reply.View, []byte) string) (decoded Reply, _ error) {
 	if err == nil {
 		if err := json.Unmarshal(response, &decoded); err != nil {
 			return decoded, fmt.Errorf("decode the reply of registry.%s: %w", op, err)
@@ -93,6 +100,20 @@ func printJSON[T any](std cli.Streams, value T) error {
 		return fmt.Errorf("encode the result: %w", err)
 	}
 	cmdio.PrintJSON(std.Out, text)
+	return nil
+}
+
+// printResult prints what a command has put together from several replies.
+func printResult[T any](std cli.Streams, f Flags, result T) error {
+	if !f.Output.UseTable(std.Out) {
+		return printJSON(std, result)
+	}
+
+	text, err := caller.Encode(result)
+	if err != nil {
+		return fmt.Errorf("encode the result: %w", err)
+	}
+	fmt.Fprint(std.Out, viewOf[T](f, std.Out).Reply(text))
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-json-experiment/json"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -34,7 +35,7 @@ type remove struct {
 
 // Help is printed by muster function remove --help.
 func (remove) Help() string {
-	return `The nodes stop a deployed function and forget its versions. Stop the replicas of any other first. Status then no longer reports the function, and its waiting triggers and effects become dead letters. Without --data its records stay, and it finds them if it starts again. If the command is interrupted while it deletes data, run it again.`
+	return `The nodes stop a deployed function and forget its versions. Stop the replicas of any other first. Status then no longer reports the function, and its waiting triggers, sends, fetches and effects become dead letters. Without --data its records stay, and it finds them if it starts again. If the command is interrupted, run it again.`
 }
 
 // Run removes the function.
@@ -45,10 +46,7 @@ func (c remove) Run(ctx context.Context, std cli.Streams) error {
 	}
 	defer client.Close()
 	if !c.Data {
-		if _, err = ask(ctx, std, c.Named, client, "remove", struct{}{}, generic[wire.Unregistered]); err == nil {
-			c.warnOfExternalReplicas(ctx, std, client)
-		}
-		return client.AdviseRetry(err)
+		return client.AdviseRetry(c.keepData(ctx, std, client))
 	}
 	if !c.Yes && !std.Attended() {
 		return cmdio.UsageErrorf("--data deletes all records of %s; confirm that with --yes", c.Function)
@@ -77,16 +75,32 @@ func (c remove) Run(ctx context.Context, std cli.Streams) error {
 	if err != nil {
 		return err
 	}
-	text, err := caller.Encode(result)
-	if err != nil {
-		return fmt.Errorf("encode the result: %w", err)
+	return printResult(std, c.Flags, result)
+}
+
+func (c remove) keepData(ctx context.Context, std cli.Streams, client *caller.Client) error {
+	response, err := unregister(ctx, client, c.Function)
+	if _, err := show(std, c.Named, "remove", response, err, generic[wire.Unregistered]); err != nil {
+		return err
 	}
-	if c.Output.UseTable(std.Out) {
-		fmt.Fprint(std.Out, viewOf[erased](c.Flags, std.Out).Reply(text))
-	} else {
-		cmdio.PrintJSON(std.Out, text)
-	}
+
+	c.warnOfExternalReplicas(ctx, std, client)
 	return nil
+}
+
+// unregister repeats registry.remove until the function's waiting work has become dead letters. Its results are
+// those of [caller.Client.Send].
+func unregister(ctx context.Context, client *caller.Client, function string) ([]byte, error) {
+	defer func() { client.NoResend = false }()
+
+	for {
+		var reply wire.Unregistered
+		response, err := client.Send(ctx, wire.Subject(wire.Registry, "remove", function), []byte("{}"))
+		if err != nil || json.Unmarshal(response, &reply) != nil || !reply.Unfinished {
+			return response, err
+		}
+		client.NoResend = true // copies would compete for the same work
+	}
 }
 
 // dataStreams returns the streams that a function may have. The bucket is last, so that an interrupted
@@ -134,8 +148,11 @@ func (e eraser) erase(ctx context.Context, confirm func(question string) error) 
 	if err := e.verify(ctx, before); err != nil {
 		return result, err
 	}
-	if err := e.client.Request(ctx, wire.Subject(wire.Registry, "remove", e.function), nil, &result.Unregistered); err != nil {
-		return result, err
+	for isDone := false; !isDone; isDone = !result.Unfinished {
+		result.Unfinished = false // a reply omits that value
+		if err := e.client.Request(ctx, wire.Subject(wire.Registry, "remove", e.function), nil, &result.Unregistered); err != nil {
+			return result, err
+		}
 	}
 	// The reply may be that of an earlier attempt, after which a replica has started.
 	if err := e.verify(ctx, stopped{streams: before.streams}); err != nil {

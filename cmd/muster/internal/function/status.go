@@ -86,7 +86,7 @@ type status struct{ Named }
 
 // Help is printed by muster function status --help.
 func (status) Help() string {
-	return `A function is healthy if a node hosts it or a replica has reported within the last 10 s, none reports a problem, and it has no dead letters. Exit codes: 0 healthy, 1 it needs attention or its state is unknown, 3 no such function, 5 NATS is unreachable.`
+	return `A function is healthy if a node hosts it or a replica has reported within the last 10 s, none reports a problem, its work is neither paused nor stalled, and it has no dead letters. Exit codes: 0 healthy, 1 it needs attention or its state is unknown, 3 no such function, 5 NATS is unreachable.`
 }
 
 // exitUnhealthy is the exit code of `muster status` for something that needs attention or is unknown.
@@ -130,8 +130,15 @@ func statusTable(s wire.FunctionStatus, v reply.View, _ []byte) string {
 	}
 	add("versions", screen.Cell{Text: strings.Join(s.Versions, ", ")})
 	add("storage", screen.Cell{Text: storage(s.CustomFunction)})
+	add("storage use", screen.Cell{Text: describeUse(s)})
 	add("waiting triggers", count(s.WaitingTriggers))
 	add("waiting effects", count(s.WaitingEffects))
+	for _, w := range s.Waiting {
+		add("waiting", waitingCell(w, v.Now))
+	}
+	for _, text := range s.Uncounted {
+		add("uncounted", screen.Cell{Text: text})
+	}
 	add("dead letters", count(s.DeadLetters))
 	for _, t := range s.Schedules {
 		text := fmt.Sprintf("%s %s at %q, due %s", t.Op, t.Key, t.Schedule, screen.Ago(v.Now.Sub(t.Due)))
@@ -152,6 +159,38 @@ func statusTable(s wire.FunctionStatus, v reply.View, _ []byte) string {
 	}
 	add("see", screen.Cell{Text: s.See})
 	return v.Screen.Table(nil, rows)
+}
+
+// describeUse leaves out the kinds below one percent.
+func describeUse(s wire.FunctionStatus) string {
+	var parts []string
+	for _, use := range s.StorageUse {
+		if percent := 100 * float64(use.Bytes) / float64(s.Bytes); percent >= 1 {
+			parts = append(parts, fmt.Sprintf("%.0f%% %s", percent, strings.ReplaceAll(use.Kind, "_", " ")))
+		}
+	}
+
+	if parts == nil {
+		return ""
+	}
+	return "about " + strings.Join(parts, ", ")
+}
+
+func waitingCell(w wire.WaitingWork, now time.Time) screen.Cell {
+	cell := screen.Cell{Text: strings.ReplaceAll(w.Kind, "_", " ")}
+	if w.To != "" {
+		cell.Text += " to " + w.To
+	}
+	cell.Text += fmt.Sprintf(": %d, the oldest from %s", w.Count, screen.Ago(now.Sub(w.Since)))
+
+	if w.Stalled {
+		cell.Text += ", stalled"
+		cell.Tone = screen.Bad
+	}
+	if w.Cause != "" {
+		cell.Text += "; " + w.Cause
+	}
+	return cell
 }
 
 func describeVersion(v wire.FunctionVersion, live int, now time.Time) string {

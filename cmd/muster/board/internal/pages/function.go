@@ -61,7 +61,10 @@ func loadFunction(ctx context.Context, src Source, r Route) (Page, error) {
 	summary.addFact("waiting effects", number(f.WaitingEffects))
 	summary.addFact("dead letters", number(f.DeadLetters))
 	summary.Footer = slices.Concat(text("See:"), code(f.See))
-	p.Sections = []Section{summary}
+	p.Sections = []Section{summary, waitingSection(f)}
+	if len(f.StorageUse) > 0 {
+		p.Sections = append(p.Sections, storageSection(f.StorageUse))
+	}
 	if f.Deployment != nil {
 		p.Sections = append(p.Sections, deploymentSections(*f.Deployment)...)
 	}
@@ -74,6 +77,28 @@ func loadFunction(ctx context.Context, src Source, r Route) (Page, error) {
 	}
 	p.Sections = append(p.Sections, loadTimers(ctx, src, r.Name, f.Bytes), loadRecordChanges(ctx, src, r.Name))
 	return p, nil
+}
+
+func waitingSection(f wire.FunctionStatus) Section {
+	s := Section{Title: "waiting work", Columns: []string{"kind", "to", "count", "oldest", "state", "last failure"}, Footer: lines(f.Uncounted...)}
+	s.Empty = "No waiting work was found."
+
+	for _, w := range f.Waiting {
+		state := text("waiting")
+		if w.Stalled {
+			state = badge("stalled", spec.Faulty)
+		}
+		s.addRow(text(stateLabel(w.Kind)), text(w.To), number(w.Count), ago(w.Since), state, text(w.Cause))
+	}
+	return s
+}
+
+func storageSection(all []wire.StorageUse) Section {
+	s := Section{Title: "storage use", Columns: []string{"kind", "estimated size"}}
+	for _, use := range all {
+		s.addRow(text(stateLabel(use.Kind)), text(health.FormatBytes(use.Bytes)))
+	}
+	return s
 }
 
 func deploymentSections(d wire.Deployment) []Section {
