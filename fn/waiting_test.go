@@ -92,6 +92,12 @@ func TestStatusSaysWhatItCannotCount(t *testing.T) {
 			t.Errorf("with an expired lease: %q", s.Uncounted)
 		}
 
+		w.putKey("_lease.work", `{"holder":"a","waiting":[{"kind":"sends","count":7}],"counted_to":"2020-01-01T00:00:00Z"}`)
+		s = w.expectWaiting("7 sends")
+		if !strings.Contains(fmt.Sprint(s.Uncounted), "only up to 2020-01-01T00:00:00Z") {
+			t.Errorf("with a holder that is behind: %q", s.Uncounted)
+		}
+
 		w.putKey("_lease.work", "junk")
 		s = w.inspect("work")
 		if s.WaitingEffects < 1000 || !strings.Contains(fmt.Sprint(s.Uncounted), "only the oldest were read") {

@@ -28,6 +28,8 @@ const (
 type Lease struct {
 	Holder  string             `json:"holder,omitzero"` // "" once it is released
 	Waiting []wire.WaitingWork `json:"waiting,omitempty"`
+	// CountedTo is the time up to which Waiting covers the writes. Heavy writes can outrun the holder's reads.
+	CountedTo time.Time `json:"counted_to,omitzero"`
 	// Load is what the pending keys count towards their share of the quota, in bytes.
 	Load int64 `json:"load,omitzero"`
 	// Running lists the revisions of the pending keys that earlier holders may be attempting until RunningUntil.

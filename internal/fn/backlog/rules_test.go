@@ -70,7 +70,7 @@ func TestDecodeLease_BoundsWhatAFunctionWrote(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	all, isHeld := decodeLease(wire.Revision{Value: value, Time: now}, now.Add(custom.LeaseTime))
+	all, _, isHeld := decodeLease(wire.Revision{Value: value, Time: now}, now.Add(custom.LeaseTime))
 	if isHeld || len(all) != maxDestinations+1 || all.count() != 200*maxCount {
 		t.Errorf("held: %v; %d rows count %d", isHeld, len(all), all.count())
 	}

@@ -85,34 +85,47 @@ func (b Backlog) pendingKeys(ctx context.Context) (p part, isPartial bool, err e
 	if err != nil {
 		return p, false, err
 	}
-	reported, isHeld := decodeLease(stored, b.now())
-	if isHeld && len(reported) > 0 {
-		return part{rows: reported}, false, nil
+	reported, countedTo, isHeld := decodeLease(stored, b.now())
+	isCurrent := isHeld && len(reported) > 0
+
+	if !isCurrent { // a lease can outlast its keys
+		first, err := b.reader(custom.PendingKeys)(ctx, 0)
+		if err != nil || first.Revision == 0 {
+			return p, false, err
+		}
 	}
 
 	count := func(r wire.Revision) { p.add(b.rowOf(r, reported)) }
-	isComplete, err := b.visitFirst(ctx, custom.PendingKeys, 0, count)
-	if err != nil || isComplete {
-		return p, false, err
+	if !isCurrent && reported.count() < 10*countRevisions {
+		isComplete, err := b.visitFirst(ctx, custom.PendingKeys, 0, count)
+		if err != nil || isComplete {
+			return p, false, err
+		}
 	}
-	if len(reported) == 0 {
+
+	switch {
+	case len(reported) == 0:
 		p.uncounted = "no replica has counted its sends and fetches, and only the oldest were read"
 		return p, true, nil
+	case stored.Time.Sub(countedTo) > custom.LeaseTime:
+		return part{rows: reported, uncounted: "its sends and fetches are counted only up to " + countedTo.UTC().Format(time.RFC3339) + "; there may be many more"}, true, nil
+	case isCurrent:
+		return part{rows: reported}, false, nil
 	}
 
 	p.rows = slices.Clone(reported)
 	p.uncounted = "a replica last counted its sends and fetches at " + stored.Time.UTC().Format(time.RFC3339) + "; some may have finished since"
-	isComplete, err = b.visitFirst(ctx, custom.PendingKeys, stored.Revision, count)
+	isComplete, err := b.visitFirst(ctx, custom.PendingKeys, stored.Revision, count)
 	if !isComplete {
 		p.uncounted += ", and not all newer ones were read"
 	}
 	return p, !isComplete, err
 }
 
-func decodeLease(stored wire.Revision, now time.Time) (reported rows, isHeld bool) {
-	var lease custom.Lease
+func decodeLease(stored wire.Revision, now time.Time) (reported rows, countedTo time.Time, isHeld bool) {
+	lease := custom.Lease{CountedTo: stored.Time}
 	if json.Unmarshal(stored.Value, &lease) != nil {
-		return nil, false
+		return nil, stored.Time, false
 	}
 
 	for _, w := range lease.Waiting {
@@ -120,7 +133,7 @@ func decodeLease(stored wire.Revision, now time.Time) (reported rows, isHeld boo
 			reported.add(sanitized(w, stored.Time))
 		}
 	}
-	return reported, lease.Holder != "" && now.Sub(stored.Time) < custom.LeaseTime
+	return reported, lease.CountedTo, lease.Holder != "" && now.Sub(stored.Time) < custom.LeaseTime
 }
 
 // rowOf describes one pending key. Only the last report knows how its row has fared.

@@ -211,7 +211,7 @@ func (t *term) describe(holder string) custom.Lease {
 	lease := t.inherited
 	lease.Holder, lease.Load = holder, max(t.load.Load(), t.index.Load())
 	if t.isLoaded || len(lease.Waiting) == 0 {
-		lease.Waiting = t.index.Waiting()
+		lease.Waiting, lease.CountedTo = t.index.Waiting(), t.countedTo
 	}
 	if t.now().After(lease.RunningUntil) {
 		lease.Running, lease.RunningUntil = nil, time.Time{}

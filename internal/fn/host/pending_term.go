@@ -39,7 +39,8 @@ type term struct {
 
 	mu         sync.Mutex
 	index      *pending.Index
-	isLoaded   bool // the index has caught up with the bucket once
+	isLoaded   bool      // the index has caught up with the bucket once
+	countedTo  time.Time // see [custom.Lease]
 	activeAt   time.Time
 	runners    map[pending.Route]*lanes.Runner[*entry]
 	attempting map[uint64]bool // the revisions of the fetches and requests that are under way
@@ -115,7 +116,7 @@ func (t *term) follow(ctx context.Context) {
 func (t *term) caughtUp() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.isLoaded = true
+	t.isLoaded, t.countedTo = true, t.now()
 	t.load.Store(t.index.Load())
 }
 
@@ -133,7 +134,7 @@ func (t *term) observe(revisions []wire.Revision) {
 			t.add(r)
 		}
 	}
-	t.activeAt = time.Now()
+	t.activeAt, t.countedTo = time.Now(), revisions[len(revisions)-1].Time
 }
 
 // add queues a revision with a value. It needs t.mu.

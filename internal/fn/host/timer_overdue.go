@@ -39,6 +39,9 @@ func (t *timers) overdue() wire.WaitingWork {
 	})
 
 	row.Since = time.UnixMilli(oldest).UTC()
+	if readTo := t.readTo.Load(); readTo != 0 && readTo < horizon/1000 {
+		row.Cause = "those that were set after " + time.Unix(readTo, 0).UTC().Format(time.RFC3339) + " have not been read or counted yet"
+	}
 	return row
 }
 

@@ -71,6 +71,8 @@ type timers struct {
 	changed chan struct{} // the queue has changed
 	loaded  atomic.Bool   // the queue has caught up with the bucket since this replica started
 
+	readTo atomic.Int64 // when the last revision that was read was stored, in Unix seconds; 0 at the end of the bucket
+
 	// Only loadPage uses these fields.
 	pageFailures int       // consecutive requests to the registry that got no timers
 	nextPage     time.Time // no request is sent before this time
@@ -117,8 +119,10 @@ func (t *timers) follow(ctx context.Context) {
 			r.Key = strings.Clone(r.Key)
 			t.update(custom.TimerChangeOf(r))
 			f.after = r.Revision
+			t.readTo.Store(r.Time.Unix())
 		}
 		if f.atEnd {
+			t.readTo.Store(0)
 			t.loaded.Store(true)
 			f.catchUp = nil // from now on, a slow registry must not delay a timer
 		}
