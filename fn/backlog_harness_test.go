@@ -8,9 +8,12 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	"muster/fn"
+	"muster/internal/ctxtime"
+	"muster/internal/custom"
 	"muster/internal/fn/core"
 	"muster/wire"
 )
@@ -173,4 +176,29 @@ func (w *world) startWorkerWithQuota(f *worker, bytes int) *replica {
 	start(w, f.Function).stop()
 	w.expect(fmt.Sprintf(`"bytes":%d`, bytes), "registry.quota.work", ofSize(bytes))
 	return start(w, f.Function)
+}
+
+// onEachPath runs a test with pending keys, and with the outbox that a function uses beside a released replica.
+func onEachPath(t *testing.T, function string, test func(t *testing.T, w *world)) {
+	t.Run("pending keys", func(t *testing.T) { inWorld(t, test) })
+	t.Run("outbox", func(t *testing.T) {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.reportReleasedReplica(function)
+			test(t, w)
+		})
+	})
+}
+
+// reportReleasedReplica sends the reports of a released replica until stop is called or the test ends.
+func (w *world) reportReleasedReplica(function string) (stop func()) {
+	const report = `{"replica":"released","version":"0.0.0+old"}`
+	request(w.t, w.nc, "registry.report."+function, report)
+
+	ctx, stop := context.WithCancel(w.t.Context())
+	go func() {
+		for ctxtime.Sleep(ctx, custom.ReportInterval) {
+			_ = w.nc.PublishRequest(custom.ReportSubject(function), w.nc.NewInbox(), []byte(report)) // the server may be down
+		}
+	}()
+	return stop
 }

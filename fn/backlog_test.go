@@ -69,7 +69,8 @@ func TestTooManyCallersOfASlowKeyAreServedOrRefused(t *testing.T) {
 }
 
 func TestSilentOriginDelaysNoOther(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	tier.Slow(t)
+	onEachPath(t, "work", func(t *testing.T, w *world) {
 		start(w, newWorker("work").Function)
 		w.queue("work.fetch.k", burst{N: 1200, To: silentOrigin})
 		w.queue("work.fetch.k", burst{N: 200, To: healthyOrigin})
@@ -171,7 +172,7 @@ func TestChainOfResultsRunsToItsEndWithOneWriteForEachStep(t *testing.T) {
 
 func TestReactionQueuesMoreThanFitsOneWrite(t *testing.T) {
 	tier.Slow(t)
-	inWorld(t, func(t *testing.T, w *world) {
+	onEachPath(t, "work", func(t *testing.T, w *world) {
 		start(w, newCounter("count", nil))
 		f := newWorker("work")
 		fn.On(f.Function, fn.Source[counter]("count"), func(c *fn.Call, _, _ counter) {

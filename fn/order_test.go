@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/fn"
 	"muster/internal/custom"
 	"muster/internal/testing/tier"
 	"muster/wire"
@@ -76,5 +77,34 @@ func TestDelayedCopyOfARejectedSendIsRejected(t *testing.T) {
 			f.isRejecting.Store(isRejecting)
 			w.expect(`"TooHigh"`, "work.note.k", `{"n":1}`, wire.HeaderRequestID, "send", custom.HeaderFinal, "true")
 		}
+	})
+}
+
+func TestOrderedSendsWaitUntilNoReleasedReplicaIsLeft(t *testing.T) {
+	tier.Slow(t)
+	inWorld(t, func(t *testing.T, w *world) {
+		upgrade := w.reportReleasedReplica("work")
+		start(w, newCounter("count", nil))
+		f := newWorker("work")
+		fn.On(f.Function, fn.Source[counter]("count"), func(c *fn.Call, _, after counter) {
+			if after.Value == 1 {
+				c.Send("work.count", numbered{}, "to")
+			} else {
+				c.SendOrdered("work.count", numbered{}, "to")
+			}
+		})
+		start(w, f.Function)
+
+		ordered := burst{N: 1, Op: "work.count", To: "to", Ordered: true}.String()
+		w.expect("0.0.0+old", "work.send.k", ordered)
+		for range 3 {
+			w.expect("value", "count.add.k", by(1))
+		}
+
+		upgrade()
+		w.awaitCount("work", "to", 3, 20*time.Second)
+		w.expect("{}", "work.send.k", ordered)
+		time.Sleep(2 * time.Second)
+		w.awaitCount("work", "to", 4, 0)
 	})
 }

@@ -17,7 +17,7 @@ import (
 // not acknowledged. It outlasts the idempotency records of requests and the stream's deduplication.
 func TestTransfersAreExactAcrossAnOutageOfAnHour(t *testing.T) {
 	tier.Slow(t)
-	inWorld(t, func(t *testing.T, w *world) {
+	onEachPath(t, "bank", func(t *testing.T, w *world) {
 		replicas := []*replica{start(w, banktest.New()), start(w, banktest.New())}
 		load := banktest.StartLoad(t.Context(), natstest.Connect(t, w.server.URL(), nats.MaxReconnects(-1)), time.Second)
 		time.Sleep(3 * time.Second)
@@ -32,8 +32,9 @@ func TestTransfersAreExactAcrossAnOutageOfAnHour(t *testing.T) {
 			r.proxy.Cut()
 		}
 		unpurged, timers := len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._work.>")), len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._timer.>"))
+		unpurged += len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._out.*"))
 		if unpurged == 0 || timers == 0 || load.Check() == nil {
-			t.Fatalf("the outage interrupts nothing: %d pending keys, %d timers", unpurged, timers)
+			t.Fatalf("the outage interrupts nothing: %d sends, %d timers", unpurged, timers)
 		}
 		replicas[0].stop()
 		w.server.Stop()
