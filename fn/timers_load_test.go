@@ -54,6 +54,10 @@ func TestReplicaLoadsAllTimersWhateverTheRegistryDoes(t *testing.T) {
 	replies := func(bodies ...string) func(*world) { // to consecutive requests; "" is no reply
 		return func(w *world) {
 			_, err := w.nc.Subscribe(custom.EventsSubject("count", "count"), func(m *nats.Msg) {
+				if !bytes.Contains(m.Data, []byte("timers_after")) { // it asks for the level
+					must(w.t, m.Respond([]byte("{}")))
+					return
+				}
 				if len(bodies) > 0 && bodies[0] != "" {
 					must(w.t, m.Respond([]byte(bodies[0])))
 				}

@@ -110,7 +110,7 @@ func (h *host) attempt(ctx context.Context, c call) ([]byte, error) {
 		if effect == nil {
 			return nil, errOtherBuild("has no effect %s", a.Op)
 		} else if err := effect.Check(a.Body); err != nil {
-			return nil, errOtherBuild("rejects the request for %s: %s", a.Op, wire.AsError(err).Message)
+			return nil, errRejected(a.Op, err)
 		}
 		return h.runEffect(ctx, effect, in.ID, in.Key, a.Body)
 	}
@@ -153,7 +153,7 @@ func (h *host) requestOwn(ctx context.Context, a core.Awaited, in core.Input) (r
 	if op == nil {
 		return nil, errOtherBuild("has no op %s", a.Op)
 	} else if err := op.Check(a.Body); err != nil {
-		return nil, errOtherBuild("rejects the request for %s: %s", a.Op, wire.AsError(err).Message)
+		return nil, errRejected(a.Op, err)
 	}
 	source := custom.Source(h.def.Name)
 	origin := store.Origin{RequestID: wire.TriggerID(source, in.ID), By: wire.ByTrigger + source, Cause: in.ID, Trace: in.Trace, Hops: in.Hops, Lasting: true}

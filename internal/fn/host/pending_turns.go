@@ -95,6 +95,12 @@ func (t *term) loadFirst(ctx context.Context, entries []*entry) (all []loaded, s
 		return nil, 0, err
 	}
 
+	t.mu.Lock()
+	for _, i := range missing {
+		t.index.Keep(entries[i].Item, revisions[i].Value)
+	}
+	t.mu.Unlock()
+
 	for i, r := range revisions {
 		switch w := t.workOf(entries[i], r); {
 		case w != nil:

@@ -207,7 +207,7 @@ func checkTask(op *core.Op, name string, check func(*core.Op, []byte) error, bod
 		return err
 	}
 	if err := check(op, body); err != nil {
-		return errOtherBuild("rejects the request for %s: %s", op.Name, wire.AsError(err).Message)
+		return errRejected(op.Name, err)
 	}
 	return nil
 }
@@ -217,6 +217,14 @@ func checkHops(hops int) error {
 		return wire.Errorf(wire.HopLimitExceeded, "a chain of more than %d sends, reactions and immediate timers led to this one; check the function for a loop", wire.HopsMax)
 	}
 	return nil
+}
+
+// errRejected explains why the check of a stored request has failed. The build that stored it has accepted it.
+func errRejected(op string, err error) error {
+	if wire.AsError(err).Code == wire.Busy { // the check has not run
+		return err
+	}
+	return errOtherBuild("rejects the request for %s: %s", op, wire.AsError(err).Message)
 }
 
 // errOtherBuild is the error for work that another build of the function has stored. It is retryable,

@@ -119,6 +119,14 @@ func (x *Index) Has(item *Item) bool { return x.items[item.Key] == item }
 // Value returns an item's value, or nil if it must be read from the bucket.
 func (x *Index) Value(item *Item) []byte { return item.value }
 
+// Keep caches the value that was read for an item, whose turn may end before it has run.
+func (x *Index) Keep(item *Item, value []byte) {
+	if x.Has(item) && item.value == nil && item.queue.cached+item.Size <= 2*cacheBytes {
+		item.value = value
+		item.queue.cached += len(value)
+	}
+}
+
 // Failed records why an attempt has failed. The next attempt reads the key again, because a write that was
 // not acknowledged may have replaced it.
 func (x *Index) Failed(item *Item, cause string) {
