@@ -33,7 +33,7 @@ const (
 		internal/server/users/directory.go internal/server/users/rules.go edge/hive/internal/plan
 		edge/sled/state.go edge/sled/validate.go edge/sled/epochs.go edge/sled/lifecycle.go
 		edge/sled/distribution.go edge/sled/trial.go
-		internal/lanes !internal/lanes/runner.go internal/fn/pending internal/reserve/admission.go`
+		internal/lanes !internal/lanes/runner.go !internal/lanes/neighbours.go internal/fn/pending internal/reserve/admission.go`
 	sharedByCommands = `cmd/muster/cli cmd/muster/connection cmd/muster/screen cmd/muster/glance cmd/muster/board/...
 		cmd/muster/call/*/... cmd/muster/internal/cmdline cmd/muster/internal/progress cmd/muster/internal/prompt
 		cmd/muster/internal/ship cmd/muster/internal/caller cmd/muster/internal/cmdio cmd/muster/internal/precheck

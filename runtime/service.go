@@ -20,6 +20,7 @@ import (
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
 	"muster/internal/health"
+	"muster/internal/lanes"
 	"muster/internal/release"
 	"muster/runtime/link"
 	"muster/runtime/spec"
@@ -63,6 +64,7 @@ type Service struct {
 
 	handlers      sync.WaitGroup   // running request handlers
 	workers       sync.WaitGroup   // background goroutines
+	notedAt       atomic.Int64     // see [lanes.NoteRequest]; in Unix nanoseconds
 	inFlight      atomic.Int64     // admitted requests
 	inFlightBytes atomic.Int64     // total body size of the admitted requests
 	deadlines     *deadlineTracker // times out the requests in flight
@@ -251,6 +253,10 @@ func (s *Service) receiveAt(arrived time.Time, l *link.Link, op *Op, m *opMetric
 		m = s.metrics[op.Name]
 	}
 	m.requests.Add(1)
+	if now := arrived.UnixNano(); !op.Private && s.fn.Name != wire.Registry && time.Duration(now-s.notedAt.Load()).Abs() > lanes.NoteEvery {
+		s.notedAt.Store(now)
+		lanes.NoteRequest(s.fn.Name, arrived)
+	}
 	// After a stall, backdate requests with side effects to the earliest time at which they may
 	// have been sent, so that they are rejected if their deadline has passed. Reads are harmless,
 	// so they are served in case the caller is still waiting.

@@ -178,3 +178,25 @@ func TestOrderedItemsFinishAfterTheEarlierOnesOfTheirSender(t *testing.T) {
 		}
 	})
 }
+
+func TestBacklogRestsOnlyForTheCallersOfOtherFunctions(t *testing.T) {
+	rest := func(cores int, callersOf ...string) (percent int) {
+		var n neighbours
+		n.note("earlier", epoch.Add(-time.Second))
+		for i := range 100 {
+			now := epoch.Add(time.Duration(i) * restPeriod / 100)
+			for _, function := range callersOf {
+				n.note(function, now)
+			}
+			if n.restUntil("busy", cores, now).After(now) {
+				percent++
+			}
+		}
+		return percent
+	}
+
+	got := []int{rest(2), rest(2, "busy"), rest(2, "other", "busy", "busy"), rest(1, "other"), rest(10, "other")}
+	if want := []int{0, 0, 50, 50, 10}; !slices.Equal(got, want) {
+		t.Errorf("it rests for %v percent of the time, want %v", got, want)
+	}
+}

@@ -7,8 +7,9 @@ import (
 
 // Runner runs each turn of a queue on a goroutine of its own. It is safe for concurrent use.
 type Runner[T any] struct {
-	run   func(lane string, values []T) Result
-	turns sync.WaitGroup
+	function string
+	run      func(lane string, values []T) Result
+	turns    sync.WaitGroup
 
 	mu        sync.Mutex
 	queue     *Queue[T]
@@ -17,10 +18,10 @@ type Runner[T any] struct {
 	isStopped bool
 }
 
-// NewRunner returns a runner that calls run for each turn. A turn that neither finishes nor fails an item is
-// repeated at once, so it should pause first.
-func NewRunner[T any](limits Limits, run func(lane string, values []T) Result) *Runner[T] {
-	return &Runner[T]{run: run, queue: NewQueue[T](limits)}
+// NewRunner returns a runner for a function's work, which calls run for each turn. A turn that neither finishes
+// nor fails an item is repeated at once, so it should pause first.
+func NewRunner[T any](function string, limits Limits, run func(lane string, values []T) Result) *Runner[T] {
+	return &Runner[T]{function: function, run: run, queue: NewQueue[T](limits)}
 }
 
 // Add is [Queue.Add].
@@ -67,6 +68,13 @@ func (r *Runner[T]) update(change func()) {
 	}
 
 	now := time.Now()
+	if r.queue.window.Paced && r.queue.Len() >= deepBacklog {
+		if until := restUntil(r.function, now); !until.IsZero() {
+			r.setTimer(until)
+			return
+		}
+	}
+
 	for {
 		turn := r.queue.Next(now)
 		if turn == nil {

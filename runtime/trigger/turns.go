@@ -54,7 +54,7 @@ func (t *Triggers) enqueue(d *Delivery, r request) {
 
 	runner := t.turns.runners[destination]
 	if runner == nil {
-		runner = lanes.NewRunner(limits, t.takeTurn)
+		runner = lanes.NewRunner(t.fn.Name, limits, t.takeTurn)
 		t.turns.runners[destination] = runner
 	}
 

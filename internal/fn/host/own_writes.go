@@ -54,7 +54,6 @@ func (b observedBucket) stored(entries []store.Entry, last, epoch uint64) {
 	}
 	if slices.ContainsFunc(entries, pending.IsKey) {
 		s.load.Add(amountOf(entries).Load) // until the holder has seen the keys
-		s.lastWrite.Store(last)
 		signal(s.wake)
 	}
 }

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -81,13 +82,13 @@ func (t *term) follow(ctx context.Context) {
 	defer tick.Stop()
 
 	for searchedAt := (time.Time{}); ctx.Err() == nil && !t.wasReset(); {
-		own, through, hasMore := t.ownWrites.Take(after)
+		own, through, resume := t.ownWrites.Take(after)
 		t.observe(own)
 		after = through
 
-		last := max(t.bucket.LastPoll().Last, t.lastWrite.Load())
-		if hasMore || last > max(after, searched) || time.Since(searchedAt) > idleRescan {
-			revisions, err := t.readAfter(ctx, custom.PendingKeys, after, last)
+		last := max(t.bucket.LastPoll().Last, t.ownWrites.LastKey())
+		if last > max(after, searched) || time.Since(searchedAt) > idleRescan {
+			revisions, err := t.readAfter(ctx, custom.PendingKeys, after, cmp.Or(resume, last))
 			if len(revisions) > 0 {
 				t.observe(revisions)
 				after = revisions[len(revisions)-1].Revision
@@ -186,7 +187,7 @@ func (t *term) runnerFor(route pending.Route) *lanes.Runner[*entry] {
 		limits, carryOut = requestLimits, t.callTurn
 	}
 
-	t.runners[route] = lanes.NewRunner(limits, func(_ string, entries []*entry) lanes.Result { return t.takeTurn(route, entries, carryOut) })
+	t.runners[route] = lanes.NewRunner(t.def.Name, limits, func(_ string, entries []*entry) lanes.Result { return t.takeTurn(route, entries, carryOut) })
 	return t.runners[route]
 }
 

@@ -93,7 +93,7 @@ func newTimers(h *host) *timers {
 	t := &timers{host: h, written: make(chan struct{}, 1), changed: make(chan struct{}, 1), begun: map[string]int64{}}
 	limits := lanes.Records
 	limits.Batch = 1
-	t.firing = lanes.NewRunner(limits, t.takeTurn)
+	t.firing = lanes.NewRunner(h.def.Name, limits, t.takeTurn)
 	return t
 }
 

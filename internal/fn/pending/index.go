@@ -10,8 +10,13 @@ import (
 	"muster/wire"
 )
 
-// cacheBytes limits the values that the index keeps for each route. The others are read at their turn.
-const cacheBytes = 4 << 20
+const (
+	// smallValue is the size up to which the index keeps every value. Reading one again would cost more than its
+	// work, and [reserve.Load] bounds their memory.
+	smallValue = 512
+	// cacheBytes limits the larger values that it keeps for each route. The others are read at their turn.
+	cacheBytes = 4 << 20
+)
 
 // Item is one revision of a pending key. Its exported fields do not change.
 type Item struct {
@@ -68,7 +73,7 @@ func (x *Index) Add(r wire.Revision, route Route, created time.Time) *Item {
 	q.items++
 
 	item := &Item{Key: strings.Clone(r.Key), Revision: r.Revision, Size: len(r.Value), created: created.UnixMilli(), queue: q}
-	if q.cached+item.Size <= cacheBytes {
+	if item.Size <= smallValue || q.cached+item.Size <= cacheBytes {
 		item.value = r.Value
 		q.cached += item.Size
 	}

@@ -15,16 +15,17 @@ import (
 // Limits of [OwnWrites]. What it has dropped is read from the bucket.
 const (
 	maxOwnWrites     = 4096
-	maxOwnWriteBytes = 8 << 20
+	maxOwnWriteBytes = 32 << 20
 )
 
 // OwnWrites remembers a replica's latest writes to its bucket. While no other replica writes, their revisions
 // have no gaps, so the holder of the lease learns of each pending key in order and without a read. The zero
 // value is ready, and safe for concurrent use.
 type OwnWrites struct {
-	mu     sync.Mutex
-	writes []write // by revision
-	bytes  int
+	mu      sync.Mutex
+	writes  []write // by revision
+	bytes   int
+	lastKey uint64
 }
 
 type write struct {
@@ -52,14 +53,24 @@ func (o *OwnWrites) Add(entries []store.Entry, last uint64, now time.Time) {
 	i, _ := slices.BinarySearchFunc(o.writes, last, func(w write, last uint64) int { return cmp.Compare(w.last, last) })
 	o.writes = slices.Insert(o.writes, i, w)
 	o.bytes += w.bytes
+	if len(w.pending) > 0 {
+		o.lastKey = max(o.lastKey, last)
+	}
 	for len(o.writes) > maxOwnWrites || o.bytes > maxOwnWriteBytes {
 		o.dropFirst()
 	}
 }
 
+// LastKey returns the revision of the latest write with a pending key, or 0.
+func (o *OwnWrites) LastKey() uint64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.lastKey
+}
+
 // Take returns the revisions of pending keys in the range (after, through]. The range ends before the first
-// revision that it does not know. hasMore means that later writes have pending keys.
-func (o *OwnWrites) Take(after uint64) (revisions []wire.Revision, through uint64, hasMore bool) {
+// revision that it does not know. resume is the next revision that it knows, or 0.
+func (o *OwnWrites) Take(after uint64) (revisions []wire.Revision, through, resume uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
@@ -73,7 +84,10 @@ func (o *OwnWrites) Take(after uint64) (revisions []wire.Revision, through uint6
 		through = max(through, o.writes[0].last)
 		o.dropFirst()
 	}
-	return revisions, through, o.bytes > 0
+	if len(o.writes) > 0 {
+		resume = o.writes[0].first
+	}
+	return revisions, through, resume
 }
 
 func (o *OwnWrites) dropFirst() {
