@@ -58,7 +58,7 @@ var importRules = []importRule{
 	{in: "... !internal/server/... !cmd/... !acceptance", never: "internal/server/...", why: "the server links nats-server and every function"},
 	{in: "examples/...", only: "wire client fn", why: "examples use what users get"},
 	{in: "examples/...", tests: true, only: "wire client fn fn/fntest internal/testing/guesttest", why: "so do their tests, which may also cover a version in JavaScript"},
-	{in: "bench/...", tests: true, only: "wire client", why: "benchmarks measure what users get"},
+	{in: "bench/...", tests: true, only: "wire client internal/ctxtime internal/parallel", why: "benchmarks reach Muster only as users do"},
 	{in: "deploy/...", only: "internal/version", why: "pack builds the binary, and shares only its version"},
 	{in: "*.go", only: "internal/source", why: "the root package only embeds sources"},
 

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"muster/internal/custom"
+	"muster/internal/release"
 	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -183,7 +184,7 @@ func (b *hostedBank) waitPendingKeys() {
 			}
 
 			var reply custom.FunctionLevel
-			if err := json.Unmarshal(m.Data, &reply); err != nil || reply.Level.Level < custom.PendingLevel {
+			if err := json.Unmarshal(m.Data, &reply); err != nil || reply.Level.Level < release.PendingKeys {
 				return false, fmt.Errorf("the registry replies %s", m.Data)
 			}
 			return true, nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"muster/fn"
+	"muster/internal/ctxtime"
 	"muster/internal/testing/tier"
 	"muster/wire"
 )
@@ -283,5 +284,41 @@ func TestLimitsEndWorkInItsFailureOp(t *testing.T) {
 		if letters := w.deadLetters(); len(letters) > 0 {
 			w.t.Errorf("a dead letter: %v", letters[0].Header)
 		}
+	})
+}
+
+func TestEndlessChainOfEffectsIsSlowedDown(t *testing.T) {
+	tier.Slow(t)
+	onEachPath(t, "work", func(t *testing.T, w *world) {
+		f := newWorker("work")
+		fn.Effect(f.Function, "poll", func(context.Context, string, string, none) error { return nil })
+		fn.Private(f.Function, "again", func(c *fn.Call, r *tally, _ none) error {
+			r.Count++
+			c.ReplyTo("again", "failed").Effect("poll", none{})
+			return nil
+		})
+		start(w, f.Function)
+
+		w.queue("work.fetch.k", burst{N: 1, Op: "again", To: healthyOrigin})
+		time.Sleep(2 * time.Second)
+		if steps := view[tally](w, "work", "k").Count; steps <= 2*wire.HopsMax || steps > 200 {
+			t.Errorf("%d steps in 2 s", steps)
+		}
+	})
+}
+
+func TestSendWhoseHandlerTimesOutStepsAside(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		f := newWorker("work")
+		fn.Change(f.Function, "stall", "stall", func(_ *fn.Call, r *tally, _ numbered) (none, error) {
+			ctxtime.Sleep(t.Context(), 11*time.Second)
+			r.Count = 100
+			return none{}, nil
+		})
+		start(w, f.Function)
+
+		w.queue("work.send.from", burst{N: 1, Op: "work.stall", To: "to"})
+		w.queue("work.send.from", burst{N: 1, Op: "work.count", To: "to"})
+		w.awaitCount("work", "to", 1, 15*time.Second)
 	})
 }

@@ -108,3 +108,16 @@ func TestOrderedSendsWaitUntilNoReleasedReplicaIsLeft(t *testing.T) {
 		w.awaitCount("work", "to", 4, 0)
 	})
 }
+
+func TestSendThatFindsNoSpaceIsNotRememberedAsRejected(t *testing.T) {
+	tier.Slow(t)
+	inWorld(t, func(t *testing.T, w *world) {
+		w.startWithQuota(1_000_000)
+		w.fill(0, 100_000)
+
+		header := []string{wire.HeaderRequestID, "send", custom.HeaderFinal, "true"}
+		w.expect("no space", "notes.write.late", ofSize(100_000), header...)
+		w.expect("bytes", "registry.quota.notes", ofSize(8_000_000))
+		w.eventually("the retry succeeds", func() bool { return request(t, w.nc, "notes.write.late", ofSize(100_000), header...) == "{}" })
+	})
+}

@@ -9,9 +9,6 @@ import (
 // This file defines how a function's sends, fetches and results wait in its bucket.
 
 const (
-	// PendingLevel is the cluster level from which replicas know pending keys.
-	PendingLevel = 5
-
 	// PendingPrefix starts a pending key, which holds one message. The name of a segment and a number follow.
 	// A marker without a value replaces the message when its work has ended.
 	PendingPrefix = "_work."

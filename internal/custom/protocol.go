@@ -94,7 +94,7 @@ type Cursor struct {
 // EventQuery requests the events that follow a cursor.
 type EventQuery struct {
 	After *Cursor `json:"after,omitempty"` // nil requests no events, and a cursor at the end
-	// Limit, if not 0, is the most events to return. Only registries from [PendingLevel] on accept it.
+	// Limit, if not 0, is the most events to return. Only registries that know pending keys accept it.
 	Limit int `json:"limit,omitzero"`
 	// TimersAfter requests a [TimerPage] of the sender's own timers after this revision, instead of
 	// events. It is not an op of its own, because released users and accounts could not send that.

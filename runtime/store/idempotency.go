@@ -121,7 +121,10 @@ func (s *Store[D]) storeUnchangedOutcome(w *waiter[D], unchanged Result[D], enco
 	if _, conflict := errors.AsType[*Conflict](err); !conflict {
 		return unchanged, err
 	}
-	first, found, err := s.Recall(w.origin) // written by an earlier attempt, or by an unacknowledged copy of this write
+	first, found, err := s.recall(w) // written by an earlier attempt, or by an unacknowledged copy of this write
+	if w.rejectedAt > entry.Follows {
+		return s.storeUnchangedOutcome(w, unchanged, encoded)
+	}
 	if !found {
 		return unchanged, err
 	}
@@ -131,7 +134,7 @@ func (s *Store[D]) storeUnchangedOutcome(w *waiter[D], unchanged Result[D], enco
 // finishRejected finishes a waiter whose change was rejected. If an earlier attempt of the same
 // request succeeded, the waiter receives that outcome instead of the rejection.
 func (s *Store[D]) finishRejected(w *waiter[D]) {
-	if w.origin.Final && w.origin.MemoKey != "" && !wire.AsError(w.rejection).Retryable() {
+	if w.origin.Final && w.origin.MemoKey != "" && isLasting(wire.AsError(w.rejection)) {
 		w.finish(s.storeRejection(w))
 		return
 	}

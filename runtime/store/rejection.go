@@ -19,6 +19,9 @@ import (
 // a copy of the request with RequestIDReused, and not with a success.
 const rejectedDigest = "rejected"
 
+// isLasting reports whether to remember a rejection. Another build may be able to read a record that this one cannot.
+func isLasting(e *wire.Error) bool { return !e.Retryable() && e.Code != wire.CorruptRecord }
+
 // storeRejection returns w's rejection once that is stored, or the outcome of an earlier copy of the request.
 func (s *Store[D]) storeRejection(w *waiter[D]) (Result[D], error) {
 	body, err := json.Marshal(wire.AsError(w.rejection).Body(""), jsontext.AllowInvalidUTF8(true))

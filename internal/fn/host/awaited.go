@@ -51,6 +51,7 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 		}
 	}
 	in.Time = h.now()
+	in.Hops++ // a job does not know the length of its chain, so its hops make an endless one rest
 	messages, isHandled, err := h.def.Outcome(a, in, result, failure)
 	if err != nil {
 		return err
@@ -59,7 +60,12 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 	} else if failure != nil && failure.Status() >= 500 {
 		h.log.Error("awaited work failed", "work", a.Name(), "key", in.Key, "cause", failure)
 	}
-	entries, err := h.messageEntries(messages, h.lacksPendingKeys())
+
+	lack := h.lacksPendingKeys()
+	if lack != nil && len(messages) > 0 { // the outbox has no due times
+		ctxtime.Sleep(ctx, messages[0].Due.Sub(in.Time))
+	}
+	entries, err := h.messageEntries(messages, lack)
 	if err != nil {
 		return err
 	}

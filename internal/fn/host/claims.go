@@ -33,6 +33,9 @@ type noSpace struct{ reserve.Demand }
 
 func (noSpace) Error() string { return "the function's bucket has no space for the change" }
 
+// Unwrap tells the store that the change may succeed later, so that it does not remember a rejection.
+func (e noSpace) Unwrap() error { return wire.Errorf(wire.Unavailable, "%s", e.Error()) }
+
 // demandOf returns the demand of a change from outside that has turned the record before into after.
 func demandOf(before, after core.Record, v store.Decision) reserve.Demand {
 	d := reserve.Demand{Amount: amountOf(v.With)}

@@ -63,7 +63,7 @@ func (t *term) beginAttempt(revision uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if t.hasEnded() || t.isInterrupted() || !t.isTrusted() {
+	if t.hasEnded() || t.isInterrupted() || !t.isTrusted() || t.runsElsewhere(revision) {
 		return false
 	}
 	t.attempting[revision] = true

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"time"
 
 	"muster/internal/custom"
 	"muster/internal/fn/core"
@@ -26,7 +27,13 @@ func (t *term) applyTurn(ctx context.Context, all []loaded) lanes.Result {
 		tasks[i], endSpans[i] = t.taskOf(l)
 	}
 
+	began := time.Now()
 	b, err := t.runTasks(ctx, tasks)
+	if err != nil && len(all) == 1 && time.Since(began) >= fireTimeout {
+		all[0].isTooSlow = true
+		t.failed(all[0], err)
+		return lanes.Result{Failed: true}
+	}
 	if err != nil {
 		return t.writeFailed(ctx, all, err)
 	}
@@ -88,10 +95,8 @@ func (t *term) taskOf(l loaded) (_ task, endSpan func(error)) {
 	if refusal == nil {
 		in.ID, refusal = t.runIDOf(l, op, origin.RequestID)
 	}
-	if m := t.space.latest.Load(); l.lacks != nil && m != nil && m.rulesOut(*l.lacks) {
-		if full := t.space.errFull(m, *l.lacks); !t.mayRetry(l.Work, full) {
-			refusal = full
-		}
+	if obstacle := t.obstacleOf(l.entry); obstacle != nil && !t.mayRetry(l.Work, obstacle) {
+		refusal = obstacle
 	}
 
 	settle := func(reply []byte, err error) ([]store.Entry, error) {
@@ -106,6 +111,17 @@ func (t *term) taskOf(l loaded) (_ task, endSpan func(error)) {
 		return []store.Entry{entry}, err
 	}
 	return task{stored: l.stored(), load: reserve.Load(l.Size), origin: origin, op: op, in: in, body: r.Body, refusal: refusal, settle: settle}, endSpan
+}
+
+// obstacleOf returns what has kept an entry's earlier attempts from being stored, or nil.
+func (t *term) obstacleOf(e *entry) error {
+	if e.isTooSlow {
+		return wire.Errorf(wire.DeadlineExceeded, "the handler and its write have taken more than %v", fireTimeout)
+	}
+	if m := t.space.latest.Load(); e.lacks != nil && m != nil && m.rulesOut(*e.lacks) {
+		return t.space.errFull(m, *e.lacks)
+	}
+	return nil
 }
 
 // runIDOf returns the id that [host.serve] would give the run if the work were replayed from a dead letter. Its

@@ -51,6 +51,7 @@ type term struct {
 type entry struct {
 	*pending.Item
 	isRestored bool // it comes from a backup
+	isTooSlow  bool // its handler has outlasted the time limit
 	stalls     int32
 	lacks      *reserve.Demand // what its latest attempt had no space for
 	outcome    *heldOutcome    // if not nil, it stands in for the key's value
@@ -68,6 +69,12 @@ func newTerm(s *scheduler, inherited custom.Lease, revision uint64) *term {
 // wasReset reports whether the bucket has been recreated or has lost writes, so that its revisions mean
 // something else now.
 func (t *term) wasReset() bool { return t.bucket.LastPoll().Past != t.resets }
+
+// runsElsewhere reports whether an earlier holder may still be attempting a revision.
+func (t *term) runsElsewhere(revision uint64) bool {
+	_, isListed := slices.BinarySearch(t.inherited.Running, revision)
+	return isListed && t.now().Before(t.inherited.RunningUntil)
+}
 
 func (t *term) isIdle() bool {
 	t.mu.Lock()
@@ -146,7 +153,7 @@ func (t *term) add(r wire.Revision) {
 	e.Item = t.index.Add(r, route, w.Created)
 
 	due := w.Due
-	if _, isRunning := slices.BinarySearch(t.inherited.Running, r.Revision); isRunning && !e.isRestored {
+	if route.Kind == wire.WaitingFetches && t.runsElsewhere(r.Revision) { // a request waits in its place, to keep the order
 		due = t.inherited.RunningUntil
 	}
 	var notBefore time.Time

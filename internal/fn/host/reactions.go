@@ -28,7 +28,7 @@ const (
 	saveMoved = 5 * time.Second
 	saveIdle  = 10 * time.Minute
 	// headerExact marks a cursor whose writer stores no sends ahead of it. After any other cursor, the outbox may
-	// have had some sends of the next page, so that page must use the outbox too.
+	// have had some sends of the following events, so those must use the outbox too.
 	headerExact = "Muster-Exact"
 )
 
@@ -38,11 +38,12 @@ type reaction struct {
 	kind    string
 	started atomic.Pointer[string] // why the reaction has no stored cursor yet; "" once it has
 
-	cursor   *custom.Cursor // nil if it must be read from the bucket
-	revision uint64         // of the stored cursor
-	savedSeq uint64
-	isExact  bool // see headerExact
-	savedAt  time.Time
+	cursor    *custom.Cursor // nil if it must be read from the bucket
+	revision  uint64         // of the stored cursor
+	savedSeq  uint64
+	exactFrom time.Time // the outbox has had no sends of later events
+	isExact   bool      // see headerExact
+	savedAt   time.Time
 }
 
 // check fails until the reaction has its starting point, because earlier changes never reach it.
@@ -95,6 +96,10 @@ func (r *reaction) load(ctx context.Context) error {
 	}
 	r.revision, r.savedAt = stored.Revision, time.Now()
 	r.isExact = stored.First(headerExact) != ""
+	r.exactFrom = time.Time{}
+	if !r.isExact && !stored.Absent() {
+		r.exactFrom = r.now().Add(time.Second) // the clocks of two servers differ
+	}
 	if stored.Absent() {
 		page, err := r.read(ctx, custom.EventQuery{})
 		if err != nil {
@@ -119,6 +124,10 @@ func (r *reaction) read(ctx context.Context, query custom.EventQuery) (page cust
 	return page, err
 }
 
+func (r *reaction) mayBeExact(cursor custom.Cursor) bool {
+	return r.lacksPendingKeys() == nil && !cursor.Time.Before(r.exactFrom)
+}
+
 // save stores entries together with the cursor, unless another replica has moved the cursor.
 func (r *reaction) save(ctx context.Context, cursor custom.Cursor, entries []store.Entry) (err error) {
 	value, err := encode("the cursor", cursor)
@@ -127,7 +136,7 @@ func (r *reaction) save(ctx context.Context, cursor custom.Cursor, entries []sto
 	}
 	r.cursor = nil
 	entry := following(wire.Revision{Revision: r.revision}, replacement(cursorPrefix+r.kind, value))
-	r.isExact = r.lacksPendingKeys() == nil
+	r.isExact = r.mayBeExact(cursor)
 	if r.isExact {
 		entry.Header[headerExact] = []string{"true"}
 	}
@@ -171,6 +180,7 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 	for i, e := range page.Events {
 		added, err := r.react(e)
 		if errors.Is(err, errInexactCursor) && hasPendingKeys { // no earlier attempt has got past this event
+			r.exactFrom = time.Time{}
 			return r.saveAfter(ctx, page.Events[:i], entries)
 		}
 		if err != nil {
@@ -188,6 +198,7 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 		case r.isExact: // pending keys must be written with their cursor, so the page has to be shorter
 			return r.saveAfter(ctx, page.Events[:i], entries)
 		case len(entries) > 0: // the outbox may get ahead of the cursor, because the ids identify a repeat
+			r.exactFrom = r.now().Add(time.Second)
 			if err := r.write(ctx, entries...); err != nil {
 				return false, err
 			}
@@ -196,7 +207,7 @@ func (r *reaction) step(ctx context.Context) (more bool, err error) {
 		entries = append(entries, added...)
 	}
 
-	if unsaved := time.Since(r.savedAt); len(entries) > 0 || r.isExact != hasPendingKeys || unsaved > saveIdle || unsaved > saveMoved && page.Cursor.Seq != r.savedSeq {
+	if unsaved := time.Since(r.savedAt); len(entries) > 0 || r.isExact != r.mayBeExact(page.Cursor) || unsaved > saveIdle || unsaved > saveMoved && page.Cursor.Seq != r.savedSeq {
 		err = r.save(ctx, page.Cursor, entries)
 	} else {
 		r.cursor = &page.Cursor

@@ -12,6 +12,7 @@ import (
 	"muster/internal/custom"
 	"muster/internal/fn/core"
 	"muster/internal/fn/pending"
+	"muster/internal/release"
 	"muster/runtime/server"
 	"muster/runtime/store"
 	"muster/wire"
@@ -50,7 +51,7 @@ func (h *host) messageEntries(messages []core.Message, lack error) ([]store.Entr
 	return entries, nil
 }
 
-func (h *host) lacksPendingKeys() error { return h.lacksLevel(custom.PendingLevel) }
+func (h *host) lacksPendingKeys() error { return h.lacksLevel(release.PendingKeys) }
 
 func outboxEntry(messages []core.Message) (store.Entry, error) {
 	value, err := encode("the sends and effects", messages)
