@@ -48,8 +48,9 @@ type Turn[T any] struct {
 
 // Result says how a turn has ended. Items that it does not mention keep their places.
 type Result struct {
-	Finished int  // this many of the first items need no further attempt
-	Failed   bool // the item after those steps aside, and is retried later
+	Finished int           // this many of the first items need no further attempt
+	Failed   bool          // the item after those steps aside, and is retried later
+	Handlers time.Duration // the part of the turn that its handlers took; 0 if that is unknown
 }
 
 // Queue holds the work for one destination. It is not safe for concurrent use.
@@ -79,7 +80,7 @@ func (q *Queue[T]) Has(lane string) bool { return q.lanes[lane] != nil }
 func (q *Queue[T]) Add(name string, item *Item[T], notBefore time.Time) {
 	l := q.lanes[name]
 	if l == nil {
-		l = &lane[T]{name: name, batch: 1}
+		l = &lane[T]{name: name, batch: max(q.window.First, 1)}
 	}
 	if name != "" {
 		q.lanes[name] = l
@@ -164,7 +165,7 @@ func (q *Queue[T]) WakeAt() (at time.Time) {
 func (q *Queue[T]) Done(t *Turn[T], r Result, now time.Time) {
 	l := t.lane
 	finished, rest := t.Items[:r.Finished], t.Items[r.Finished:]
-	l.batch = q.window.end(t.slot, r.Finished, now)
+	l.batch = q.window.end(t.slot, r, now)
 
 	if r.Failed {
 		failed := rest[0]

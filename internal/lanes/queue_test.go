@@ -51,6 +51,9 @@ func (m *machine) step() int {
 	if turn.ends.Sub(turn.began) <= 4*time.Second {
 		result.Finished = len(turn.Items)
 	}
+	if m.write > time.Millisecond {
+		result.Handlers = time.Duration(result.Finished) * m.handler
+	}
 	m.queue.Done(turn.Turn, result, m.now)
 	return result.Finished
 }

@@ -9,6 +9,7 @@ import (
 type Limits struct {
 	Turns int // at the same time
 	Batch int // items in one turn
+	First int // items in a lane's first turn; more than one only if a turn limits its own time
 	// Paced lowers the number of turns while they slow each other down. It suits work that competes for
 	// the CPU and the disk, and not work that waits for another system.
 	Paced bool
@@ -70,15 +71,16 @@ func (w *window) begin(now time.Time) *slot {
 }
 
 // end adjusts the window after a turn, and returns the size of the lane's next one. In each round of turns,
-// the window at most doubles or halves.
-func (w *window) end(s *slot, finished int, now time.Time) (batch int) {
+// the window halves, doubles, or grows by what the handlers can run in a moment.
+func (w *window) end(s *slot, r Result, now time.Time) (batch int) {
+	finished := r.Finished
 	load := max(s.load, len(w.running))
 	i := slices.Index(w.running, s)
 	w.running = slices.Delete(w.running, i, i+1)
 	w.lastEnd = now
 
 	took := max(now.Sub(s.began), time.Microsecond)
-	isSmall := s.load <= minTurns && finished == 1
+	isSmall := s.load <= minTurns && finished <= max(w.First, 1)
 	if finished > 0 && (isSmall || took < w.unloaded) {
 		w.unloaded = took
 	}
@@ -89,7 +91,11 @@ func (w *window) end(s *slot, finished int, now time.Time) (batch int) {
 	case took > allowed || finished == 0:
 		w.size = max(w.size-0.5, minTurns)
 	case 2*load > int(w.size):
-		w.size = min(w.size+1, float64(w.Turns))
+		w.size++
+		if r.Handlers > 0 { // on a slow disk, doubling would take seconds to fill the batches
+			w.size = max(w.size, float64(batchTime/2/r.Handlers))
+		}
+		w.size = min(w.size, float64(w.Turns))
 	}
 
 	fits := int(time.Duration(finished) * max(batchTime, allowed) / took)

@@ -94,6 +94,18 @@ func (b *batcher) submit(sub *submission) {
 	}
 }
 
+// addReads counts a read that begins (1) or ends (-1), and whose document is about to be written.
+func (b *batcher) addReads(n int) {
+	b.mu.Lock()
+	b.queue.Reads += n
+	isLast := b.queue.Reads == 0
+	b.mu.Unlock()
+
+	if isLast {
+		b.dispatch()
+	}
+}
+
 // dispatch fails the submissions that have waited too long, and sends those that are due.
 func (b *batcher) dispatch() {
 	for {

@@ -92,6 +92,9 @@ func (s *Store[D]) loadBase(key string) (base *cachedDoc[D], fresh bool, err err
 	if cached := s.cache.get(key, s.log.Epoch()); cached != nil {
 		return cached, false, nil
 	}
+
+	s.batcher.addReads(1)
+	defer s.batcher.addReads(-1)
 	cached, err := s.read(key)
 	return cached, true, err
 }

@@ -49,11 +49,41 @@ func (s *Store[D]) commitNext(key string, q *keyQueue[D]) {
 	if group == nil {
 		return
 	}
-	done := func(retry []*waiter[D]) { s.continueQueue(key, q, retry) }
+	done := func(retry []*waiter[D]) {
+		q.finishCopies(group)
+		s.continueQueue(key, q, retry)
+	}
 	if s.codec.Isolated {
 		go s.commit(key, group, done)
 	} else {
 		s.commit(key, group, done)
+	}
+}
+
+// finishCopies gives the results of a group to the copies of its requests that have arrived meanwhile. Callers
+// send copies when the disk is slow, and each would conflict and fail a whole batch.
+func (q *keyQueue[D]) finishCopies(group []*waiter[D]) {
+	q.mu.Lock()
+	waiting := q.waiting // only the committing goroutine removes or moves waiters
+	q.mu.Unlock()
+	if len(waiting) == 0 {
+		return
+	}
+
+	stored := map[string]*waiter[D]{}
+	for _, w := range group {
+		if w.origin.MemoKey != "" && w.hasOutcome && w.err == nil {
+			stored[w.origin.MemoKey] = w
+		}
+	}
+	if len(stored) == 0 {
+		return
+	}
+
+	for _, w := range waiting {
+		if first := stored[w.origin.MemoKey]; first != nil && first.origin.Digest == w.origin.Digest {
+			w.finish(first.result, nil)
+		}
 	}
 }
 

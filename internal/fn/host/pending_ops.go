@@ -45,7 +45,7 @@ func (t *term) applyTurn(ctx context.Context, all []loaded) lanes.Result {
 		}
 	}
 
-	result := lanes.Result{Finished: len(b.outcomes)}
+	result := lanes.Result{Finished: len(b.outcomes), Handlers: b.took}
 	if b.failure != nil {
 		endSpans[result.Finished](b.failure)
 		result.Failed = t.stepsAside(ctx, all[result.Finished], b.failure)

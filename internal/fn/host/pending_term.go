@@ -23,7 +23,7 @@ import (
 var (
 	fetchLimits   = lanes.Limits{Turns: 128, Batch: 1}
 	requestLimits = lanes.Limits{Turns: 64, Batch: 1}
-	publishLimits = lanes.Limits{Turns: 16, Batch: 256, Paced: true}
+	publishLimits = lanes.Limits{Turns: 16, Batch: 256, First: 16, Paced: true}
 )
 
 // term is the state of a replica while it holds the lease.
@@ -188,6 +188,7 @@ func (t *term) runnerFor(route pending.Route) *lanes.Runner[*entry] {
 	switch {
 	case route == pending.OwnSends, route == pending.Results:
 		limits, carryOut = lanes.Records, t.applyTurn
+		limits.First = 16
 	case route.Kind == wire.WaitingFetches:
 		limits, carryOut = fetchLimits, t.callTurn
 	case route.Kind == wire.WaitingRequests:

@@ -50,7 +50,8 @@ type batch struct {
 	store.Decision
 	base     uint64  // the record's last revision before
 	outcomes []error // of the tasks that are settled
-	failure  error   // of the next task, which needs a retry
+	took     time.Duration
+	failure  error // of the next task, which needs a retry
 }
 
 // runTasks runs tasks for one record in order, and stores as many as fit one write. If it returns an error,
@@ -155,6 +156,7 @@ func (h *host) runBatch(tasks []task, record *core.Record, at store.Position, ro
 		}
 	}
 
+	b.took = time.Since(began)
 	if changes > 1 {
 		b.Header = map[string]string{wire.HeaderCEChanges: strconv.Itoa(changes)}
 	}

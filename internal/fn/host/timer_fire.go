@@ -83,6 +83,7 @@ func (h *host) runDue(ctx context.Context, d due, isLast bool) error {
 		b, err = h.runTasks(ctx, []task{t})
 	}
 
+	h.timers.handlerTime.Store(int64(b.took))
 	switch {
 	case errors.Is(err, errReplaced):
 		endSpan(nil)

@@ -78,7 +78,8 @@ type timers struct {
 	nextPage     time.Time // no request is sent before this time
 
 	// firing holds the timers that are due. Each is the author of its change, and so needs its own write.
-	firing *lanes.Runner[*waiting]
+	firing      *lanes.Runner[*waiting]
+	handlerTime atomic.Int64 // of the latest timer, in nanoseconds
 
 	mu    sync.Mutex
 	queue timerQueue
@@ -237,7 +238,7 @@ func (t *timers) takeTurn(_ string, due []*waiting) lanes.Result {
 	default:
 		t.ended(w)
 	}
-	return lanes.Result{Finished: 1}
+	return lanes.Result{Finished: 1, Handlers: time.Duration(t.handlerTime.Load())}
 }
 
 // putBack returns a timer to the queue if this replica has lost its role, or was paused, while the timer

@@ -83,11 +83,13 @@ const (
 // at the time that [Queue.WakeAt] returns. The zero value is ready to use.
 type Queue[T any] struct {
 	Replicated bool // the bucket is replicated and accepts atomic batches
+	Reads      int  // in flight, of documents that are about to be written
 
 	single       []Write[T] // waiting writes that will be sent one by one, oldest first
 	combined     []Write[T] // waiting writes that will be sent in batches, oldest first
 	inFlight     int
 	localBatches int
+	lastBatchEnd time.Time // of a local batch
 	window       window
 
 	// The next batch is held back until holdUntil, or until holdFor writes are waiting for it.
@@ -137,6 +139,10 @@ func (q *Queue[T]) Expired(now time.Time) (w Write[T], ok bool) {
 func (q *Queue[T]) Next(now time.Time) (f Flight[T], ok bool) {
 	free := q.window.size() - q.inFlight
 	batchDue := len(q.combined) > 0 && q.localBatches < maxLocalBatches && (!now.Before(q.holdUntil) || len(q.combined) >= q.holdFor)
+	if until, waits := q.waitsForReads(); waits && (q.localBatches > 0 || now.Before(until)) {
+		batchDue = false
+	}
+
 	switch {
 	case free <= 0:
 		return f, false
@@ -160,8 +166,26 @@ func (q *Queue[T]) Next(now time.Time) (f Flight[T], ok bool) {
 	return f, true
 }
 
+// waitsForReads reports whether the next batch should let reads finish first, and until when. A single server
+// answers no read while it stores a batch. Without a pause, each batch would let only a few reads pass, and the
+// next one would hold only their writes.
+func (q *Queue[T]) waitsForReads() (until time.Time, waits bool) {
+	if q.Replicated || q.Reads == 0 || len(q.combined) == 0 {
+		return until, false
+	}
+
+	from := q.combined[0].Queued
+	if q.lastBatchEnd.After(from) {
+		from = q.lastBatchEnd
+	}
+	return from.Add(min(q.window.unloaded, maxHold)), true
+}
+
 // WakeAt returns when a batch that is being held back becomes due, or false if there is none.
 func (q *Queue[T]) WakeAt(now time.Time) (time.Time, bool) {
+	if until, waits := q.waitsForReads(); waits && now.Before(until) {
+		return until, true
+	}
 	return q.holdUntil, len(q.combined) > 0 && now.Before(q.holdUntil)
 }
 
@@ -170,6 +194,7 @@ func (q *Queue[T]) Done(f Flight[T], outcome Outcome, now time.Time) {
 	n, took := len(f.Writes), now.Sub(f.sent)
 	if q.inFlight -= n; f.local {
 		q.localBatches--
+		q.lastBatchEnd = now
 	}
 	switch outcome {
 	case Stored:
@@ -184,6 +209,9 @@ func (q *Queue[T]) Done(f Flight[T], outcome Outcome, now time.Time) {
 	case TimedOut:
 		q.window.shrink(f.load / 2)
 	case Failed:
+	}
+	if f.local && n >= minWindow { // the first of its callers to return would get a whole batch to itself
+		q.holdUntil, q.holdFor = now.Add(min(took/2, maxLinger)), n/2
 	}
 	if f.holds {
 		// The callers of a batch often send their next writes right away. Waiting for nearly all of

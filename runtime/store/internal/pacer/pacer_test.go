@@ -198,3 +198,28 @@ func TestQueue_EveryWriteLeavesOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestBatchOnASingleServerWaitsBrieflyForReads(t *testing.T) {
+	const batchTime = 20 * time.Millisecond
+	now := time.Unix(1e9, 0)
+	var q Queue[int]
+
+	q.Add(Write[int]{Entries: 2, Queued: now})
+	first, _ := q.Next(now)
+	q.Reads = 1
+	q.Add(Write[int]{Entries: 2, Queued: now})
+
+	now = now.Add(batchTime)
+	if _, ok := q.Next(now); ok {
+		t.Fatal("a second batch is sent while a read waits for the first")
+	}
+	q.Done(first, Stored, now)
+	if _, ok := q.Next(now); ok {
+		t.Fatal("the read has had no time")
+	}
+
+	at, _ := q.WakeAt(now)
+	if _, ok := q.Next(at); !ok || at.Sub(now) != batchTime {
+		t.Errorf("after %v, sent is %v", at.Sub(now), ok)
+	}
+}
