@@ -2,8 +2,11 @@ package fn_test
 
 import (
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"muster/fn"
 	"muster/internal/custom"
@@ -119,5 +122,32 @@ func TestSendThatFindsNoSpaceIsNotRememberedAsRejected(t *testing.T) {
 		w.expect("no space", "notes.write.late", ofSize(100_000), header...)
 		w.expect("bytes", "registry.quota.notes", ofSize(8_000_000))
 		w.eventually("the retry succeeds", func() bool { return request(t, w.nc, "notes.write.late", ofSize(100_000), header...) == "{}" })
+	})
+}
+
+func TestBacklogIsLoadedInBulkAndInOrder(t *testing.T) {
+	tier.Slow(t)
+	inWorld(t, func(t *testing.T, w *world) {
+		const sends = 6000
+		f := newWorker("work")
+		fn.Change(f.Function, "next", "count in order", func(_ *fn.Call, r *tally, in numbered) (none, error) {
+			if in.N == r.Count {
+				r.Count++
+			}
+			return none{}, nil
+		})
+		start(w, f.Function)
+		w.expect(`"paused":true`, "registry.pause.work", "")
+		time.Sleep(2 * time.Second)
+		w.queue("work.send.from", burst{N: sends, Op: "work.next", To: "to"})
+
+		var reads atomic.Int32
+		_, err := w.nc.Subscribe(wire.APIMessageGet("KV_muster_fn_work"), func(*nats.Msg) { reads.Add(1) })
+		must(t, err)
+		w.expect(`"paused":false`, "registry.resume.work", "")
+		w.awaitCount("work", "to", sends, 10*time.Second)
+		if reads.Load() > sends/2 {
+			t.Errorf("%d reads", reads.Load())
+		}
 	})
 }

@@ -36,7 +36,7 @@ type workKind struct {
 	op      string
 	subject string
 
-	// hold keeps the next n items from running until release is called. Nothing can hold sends back.
+	// hold keeps the next n items from running until release is called. Sends need none while they are few.
 	hold func(q *queue, ctx context.Context, n int) (release func() error, err error)
 }
 
@@ -131,8 +131,11 @@ func (q *queue) holdTriggers(ctx context.Context, _ int) (func() error, error) {
 // from which the backlog only drains.
 func (q *queue) fill(ctx context.Context, n int, limit time.Duration) (progress, error) {
 	q.deadline = time.Now().Add(limit)
-	if q.kind.hold == nil {
+	if q.kind.hold == nil && limit < pauseFrom {
 		return q.topUp(ctx, n)
+	}
+	if q.kind.hold == nil {
+		return q.fillPaused(ctx, n)
 	}
 
 	release, err := q.kind.hold(q, ctx, n)
@@ -145,6 +148,32 @@ func (q *queue) fill(ctx context.Context, n int, limit time.Duration) (progress,
 	err = errors.Join(err, release())
 	filled.at = filled.at.Add(time.Since(began))
 	return filled, err
+}
+
+// pauseFrom is the time for queueing from which the function is paused meanwhile, because callers hardly
+// outrun their sends.
+const pauseFrom = 25 * time.Second
+
+// fillPaused is like fill. The replica then has to read the backlog while it works, as after a restart.
+func (q *queue) fillPaused(ctx context.Context, n int) (progress, error) {
+	if err := q.asAdmin(ctx, "function", "pause", queuedName); err != nil {
+		return progress{}, err
+	}
+	filled, err := q.topUp(ctx, n)
+	if err != nil {
+		return filled, err
+	}
+	if err := q.asAdmin(ctx, "function", "resume", queuedName); err != nil {
+		return filled, err
+	}
+
+	for end := time.Now().Add(stallLimit); time.Now().Before(end) && ctxtime.Sleep(ctx, 100*time.Millisecond); {
+		now, err := q.observe(ctx, q.kind.keys)
+		if err != nil || now.Count > filled.Count {
+			return now, err
+		}
+	}
+	return filled, errors.New("no work has finished since the function was resumed")
 }
 
 // topUp replaces the items that finish while it queues, until nearly n are waiting.

@@ -45,6 +45,9 @@ func (r *registry) events(ctx context.Context, req *runtime.Request[custom.Event
 	if after := req.Body.TimersAfter; after != nil {
 		return r.timers(ctx, req.IDs[0], *after) // not the kind, which a grant may let name another function
 	}
+	if after := req.Body.PendingAfter; after != nil {
+		return r.pendingPage(ctx, req.IDs[0], *after)
+	}
 	kind, now := req.IDs[1], r.now().UTC()
 	if err := custom.CheckKind(kind); err != nil {
 		return nil, wire.Invalid("kind", "%v", err)

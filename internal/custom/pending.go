@@ -21,6 +21,15 @@ const (
 	LeaseTime = 5 * time.Second
 )
 
+// PendingRevision is one revision of a pending key.
+type PendingRevision struct {
+	Key      string    `json:"key"`
+	Revision uint64    `json:"revision"`
+	Time     time.Time `json:"time"`
+	Value    []byte    `json:"value,omitempty"`
+	Marker   bool      `json:"marker,omitzero"`
+}
+
 // Lease names the replica that runs the pending keys.
 type Lease struct {
 	Holder  string             `json:"holder,omitzero"` // "" once it is released

@@ -99,6 +99,8 @@ type EventQuery struct {
 	// TimersAfter requests a [TimerPage] of the sender's own timers after this revision, instead of
 	// events. It is not an op of its own, because released users and accounts could not send that.
 	TimersAfter *uint64 `json:"timers_after,omitempty"`
+	// PendingAfter is like TimersAfter, for its pending keys.
+	PendingAfter *uint64 `json:"pending_after,omitempty"`
 	// Level requests the sender's [FunctionLevel] instead of events. It is no op for the same reason.
 	Level bool `json:"level,omitzero"`
 }
@@ -112,6 +114,8 @@ type EventPage struct {
 	Gap bool `json:"gap"`
 	// Timers is the only field that is set in the reply to [EventQuery.TimersAfter].
 	Timers TimerPage `json:"timers,omitzero"`
+	// Pending is the reply to [EventQuery.PendingAfter]. Like Timers, it never shows that there are no more.
+	Pending []PendingRevision `json:"pending,omitempty"`
 	// FunctionLevel is likewise the reply to [EventQuery.Level].
 	FunctionLevel
 }

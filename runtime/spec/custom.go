@@ -71,6 +71,7 @@ func (g *grants) addProvisioning() {
 		wire.APIStreamUpdate("*"), wire.APIInfo,
 		wire.APIConsumerCreate(stream, "*", wire.TriggersOf("*")), wire.APIConsumerDelete(stream, "*"), anyTriggerConsumerInfo,
 		wire.APIConsumerCreate("*", "*", wire.KeySubject("*", custom.TimerKeys)), wire.APIConsumerNext("*", "*"),
+		wire.APIConsumerCreate("*", "*", wire.KeySubject("*", custom.PendingKeys)),
 		// The registry acknowledges no timer. Without this grant, allow_responses makes the server track
 		// the reply subject of each one, at a cost that is quadratic in their number.
 		wire.AckSubjects("*", "*"),

@@ -1,7 +1,6 @@
 package host
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -17,7 +16,7 @@ import (
 	"muster/wire"
 )
 
-// This file keeps a term's queues in step with the pending keys of the bucket.
+// This file holds a term's queues, and frees and awaits their space.
 
 // Limits of the queues that wait for another system. Each origin and each other function has its own.
 var (
@@ -33,6 +32,7 @@ type term struct {
 	resets        uint64       // see [follower]
 	dropAtStart   string       // see [custom.Pause]
 	leaseRevision uint64
+	nextBulk      time.Time    // the earliest time for [term.loadInBulk]
 	trustedUntil  atomic.Int64 // on the clock of [pulse.Uptime]
 	ownWrites     pending.OwnWrites
 	lacksSpace    chan struct{} // an entry has begun to wait for space
@@ -82,75 +82,15 @@ func (t *term) isIdle() bool {
 	return t.index.IsClean() && time.Since(t.activeAt) > idleTerm
 }
 
-// follow adds each revision of a pending key to the index, in order, until ctx ends.
-func (t *term) follow(ctx context.Context) {
-	var after, searched uint64 // a read has found nothing between the two
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-
-	for searchedAt := (time.Time{}); ctx.Err() == nil && !t.wasReset(); {
-		own, through, resume := t.ownWrites.Take(after)
-		t.observe(own)
-		after = through
-
-		last := max(t.bucket.LastPoll().Last, t.ownWrites.LastKey())
-		if last > max(after, searched) || time.Since(searchedAt) > idleRescan {
-			revisions, err := t.readAfter(ctx, custom.PendingKeys, after, cmp.Or(resume, last))
-			if len(revisions) > 0 {
-				t.observe(revisions)
-				after = revisions[len(revisions)-1].Revision
-				if after >= last {
-					t.caughtUp()
-				}
-				continue
-			}
-			if err == nil {
-				searched, searchedAt = last, time.Now()
-			}
-		}
-		if last <= max(after, searched) {
-			t.caughtUp()
-		}
-
-		select {
-		case <-ctx.Done():
-		case <-t.wake:
-		case <-tick.C:
-		}
-	}
-}
-
-// caughtUp records that the index has all keys that this replica knows of.
-func (t *term) caughtUp() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.isLoaded, t.countedTo = true, t.now()
-	t.load.Store(t.index.Load())
-}
-
-func (t *term) observe(revisions []wire.Revision) {
-	if len(revisions) == 0 {
-		return
-	}
-
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, r := range revisions {
-		if r.Marker {
-			t.index.AddMarker(r)
-		} else {
-			t.add(r)
-		}
-	}
-	t.activeAt, t.countedTo = time.Now(), revisions[len(revisions)-1].Time
-}
-
 // add queues a revision with a value. It needs t.mu.
-func (t *term) add(r wire.Revision) {
+func (t *term) add(r wire.Revision, f freshness) {
 	e := &entry{isRestored: r.Time.Before(t.bucket.Made().Add(-restoredBefore))}
 	w := t.decode(r, e.isRestored)
 	route, lane := w.Route(t.def.Name)
 	e.Item = t.index.Add(r, route, w.Created)
+	if f == mayBeStale && route != pending.OwnSends && route != pending.Results {
+		t.index.Distrust(e.Item) // only the function's own ops check the key before they take effect
+	}
 
 	due := w.Due
 	if route.Kind == wire.WaitingFetches && t.runsElsewhere(r.Revision) { // a request waits in its place, to keep the order

@@ -141,6 +141,9 @@ func (x *Index) Failed(item *Item, cause string) {
 	}
 }
 
+// Distrust makes the next attempt read an item's key again.
+func (x *Index) Distrust(item *Item) { item.uncache() }
+
 func (item *Item) uncache() {
 	item.queue.cached -= len(item.value)
 	item.value = nil
