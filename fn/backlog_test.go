@@ -125,6 +125,32 @@ func TestTreeOfSendsThatExceedsTheQuotaFinishes(t *testing.T) {
 	})
 }
 
+func TestWorkThatWaitsForSpaceIsAProblemOnlyOnceStalled(t *testing.T) {
+	tier.Slow(t)
+	inWorld(t, func(t *testing.T, w *world) {
+		f := newWorker("work")
+		fn.Change(f.Function, "loop", "loop", func(c *fn.Call, _ *tally, _ numbered) (none, error) {
+			for range 5 {
+				c.Send("work.loop", numbered{1, strings.Repeat("x", 45_000)}, c.Key)
+			}
+			return none{}, nil
+		})
+		w.startWorkerWithQuota(f, 1<<20)
+		w.expect("{}", "work.loop.k", `{"n":1}`)
+
+		const advice = "muster function pause work --drop"
+		time.Sleep(30 * time.Second)
+		if s := w.inspect("work"); len(s.Problems) > 0 || len(s.Waiting) != 1 || !strings.HasSuffix(s.Waiting[0].Cause, advice) {
+			t.Errorf("at first: %+v", s)
+		}
+
+		time.Sleep(2 * time.Minute)
+		if s := w.inspect("work"); len(s.Problems) != 1 || !strings.HasSuffix(s.Problems[0], advice) {
+			t.Errorf("once it has stalled: %+v", s)
+		}
+	})
+}
+
 func TestFinishedWorkFreesItsSpace(t *testing.T) {
 	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {

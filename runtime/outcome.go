@@ -3,6 +3,7 @@ package runtime
 import (
 	"maps"
 
+	"muster/internal/written"
 	"muster/wire"
 )
 
@@ -25,7 +26,7 @@ func (x *exchange) requestOutcome(e *wire.Error) *wire.Error {
 		caveat = "an earlier step of this request may have been stored"
 	// A rejection covers the earlier attempts with its id, because their outcome would have replaced it.
 	case x.in.RequestID != "" && (e.Status() >= 500 || e.Retryable()):
-		caveat = "another attempt with this request id may have been applied, so repeat the request with the same id"
+		caveat = written.OnlyByOthers
 	// A handler may have crashed at any point, and the effects of a sled's ops are not tracked.
 	case e.Code == wire.Internal || !x.op.Changes:
 	default:

@@ -13,6 +13,7 @@ import (
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/internal/cmdio"
 	"muster/cmd/muster/screen"
+	"muster/internal/custom"
 	"muster/wire"
 )
 
@@ -29,14 +30,31 @@ func (dead) Help() string {
 	return `A trigger that fails permanently, or has not succeeded after 20 deliveries, is stored in the stream ` + wire.StreamDead + `. Its number is its sequence in that stream. Readers may list dead triggers. Operators may also replay, discard and show them, with secret values masked.`
 }
 
-// forEachDeadLetter calls f for each dead letter, in order.
-func forEachDeadLetter(ctx context.Context, letters deadLetters, f func(wire.DeadLetterLine) error) error {
+// deadFilter selects dead letters by their function.
+type deadFilter struct {
+	Function *string `placeholder:"NAME" help:"Select the dead triggers for this function, and those of its fetches and effects."`
+}
+
+func (d deadFilter) matches(subject string) bool {
+	if d.Function == nil {
+		return true
+	}
+
+	tokens := strings.Split(subject, ".") // muster.dead.<function>.<op>
+	return len(tokens) > 2 && (tokens[2] == *d.Function || tokens[2] == custom.Jobs(*d.Function))
+}
+
+// forEach calls f for each dead letter that matches, in order.
+func (d deadFilter) forEach(ctx context.Context, letters deadLetters, f func(wire.DeadLetterLine) error) error {
 	for page := (wire.Page{}); ; {
 		list, err := letters.List(ctx, page)
 		if err != nil {
 			return err
 		}
 		for _, line := range list.Letters {
+			if !d.matches(line.Subject) {
+				continue
+			}
 			if err := f(line); err != nil {
 				return err
 			}
@@ -56,11 +74,14 @@ func typedKey(subject string) string {
 	return ""
 }
 
-type deadList struct{ connection.Flags }
+type deadList struct {
+	connection.Flags
+	deadFilter
+}
 
 func (c deadList) Run(ctx context.Context, std cli.Streams) error {
 	return withDeadLetters(ctx, c.Flags, "list dead triggers", func(ctx context.Context, letters deadLetters) error {
-		return forEachDeadLetter(ctx, letters, func(l wire.DeadLetterLine) error {
+		return c.forEach(ctx, letters, func(l wire.DeadLetterLine) error {
 			_, err := fmt.Fprintf(std.Out, "%d %s %s %s %d%s\n", l.Number, l.Time.Format(time.RFC3339), screen.Safe(l.Subject), screen.Safe(l.Code), l.Deliveries, typedKey(l.Subject))
 			return err
 		})
@@ -92,6 +113,7 @@ func (c deadShow) Run(ctx context.Context, std cli.Streams) error {
 // deadSelection holds the arguments of the commands that remove dead letters.
 type deadSelection struct {
 	connection.Flags
+	deadFilter
 	N   []uint64 `arg:"" optional:"" help:"Numbers of the dead triggers."`
 	All bool     `help:"Select all current dead triggers."`
 }
@@ -100,7 +122,7 @@ type deadReplay struct{ deadSelection }
 
 // Help is printed by muster dead replay --help.
 func (deadReplay) Help() string {
-	return `A replayed trigger keeps its source and ID. If the original did take effect, a replay within 24 hours of it is not applied again. Running this command twice is safe: replayed triggers leave the list, and if a broken connection leaves one behind, the trigger stream discards its second replay as a duplicate. A trigger that fails again gets a new number. One whose data was not kept cannot be replayed, and --all skips it.`
+	return `A replayed trigger keeps its source and ID. If the original did take effect, a replay within 24 hours of it is not applied again. Running this command twice is safe: replayed triggers leave the list, and if a broken connection leaves one behind, the trigger stream discards its second replay as a duplicate. A trigger that fails again gets a new number. One whose data was not kept cannot be replayed, and --all and --function skip it.`
 }
 
 func (c deadReplay) Run(ctx context.Context, std cli.Streams) error {
@@ -115,20 +137,21 @@ func (c deadDiscard) Run(ctx context.Context, std cli.Streams) error {
 
 // remove calls do for each selected dead letter, and prints the results.
 func (c deadSelection) remove(ctx context.Context, std cli.Streams, action string, do func(deadLetters, context.Context, uint64) (wire.DeadLetterRemoved, error)) error {
-	if c.All == (len(c.N) > 0) {
-		return cli.Exit(cli.Usage, errors.New("give either the numbers of dead triggers or --all"))
+	selectsMany := c.All || c.Function != nil
+	if selectsMany == (len(c.N) > 0) {
+		return cli.Exit(cli.Usage, errors.New("give either the numbers of dead triggers, or --all or --function"))
 	}
 	return withDeadLetters(ctx, c.Flags, action, func(ctx context.Context, letters deadLetters) error {
 		numbers := c.N
-		if c.All { // list them first, because a replay that fails adds a dead letter
-			if err := forEachDeadLetter(ctx, letters, func(l wire.DeadLetterLine) error { numbers = append(numbers, l.Number); return nil }); err != nil {
+		if selectsMany { // list them first, because a replay that fails adds a dead letter
+			if err := c.forEach(ctx, letters, func(l wire.DeadLetterLine) error { numbers = append(numbers, l.Number); return nil }); err != nil {
 				return err
 			}
 		}
 		for _, n := range numbers {
 			r, err := do(letters, ctx, n)
 			switch {
-			case err != nil && c.All && wire.AsError(err).Code == wire.InvalidRequest:
+			case err != nil && selectsMany && wire.AsError(err).Code == wire.InvalidRequest:
 				_, err = fmt.Fprintf(std.Err, "muster: %s\n", wire.AsError(err).Message)
 			case err != nil:
 			case !r.Changed:

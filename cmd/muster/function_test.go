@@ -92,7 +92,12 @@ func TestFunctionStatus_ExitCodesAndAdvice(t *testing.T) {
 		s.expect("function status shop -o table", 1, "state with dead letters", "dead letters 3", "see muster dead show 1")
 		s.expect("dead list", cli.OK, "for.10=2E0=2E0=2E7 0 key 10.0.0.7 2 ", "!key c1")
 		s.expect("dead show 1", cli.OK, "key 10.0.0.7")
+		s.expect("dead list --function shop", cli.OK, "dead.shop_jobs.", "dead.shop.", "!other")
+		s.expect("dead discard 1 --function shop", cli.Usage, "either")
+		s.expect("dead discard --all --function ", cli.OK, "!discarded")
+		s.expect("dead discard --function other", cli.OK, "4 discarded", "!3 discarded")
 
+		s.expect("function quota shop 1MB", cli.Conflict, `"outcome":"not_applied"`)
 		s.expect("function quota shop 2GB -o table", cli.OK, "The quota of shop is 2 GiB.")
 		s.expect("function quota shop 2", cli.Usage, "a unit")
 		s.expect("function quota shop ", cli.Usage, "empty")
@@ -142,6 +147,15 @@ func TestFunctionTables_KeysAndRecordsStayText(t *testing.T) {
 	})
 }
 
+func TestFunctionPause_RefusalHasAKnownOutcome(t *testing.T) {
+	withShop(t, func(_ *testing.T, s shop) {
+		// The replica has reported no level. Its report would expire during retries, and the pause would succeed.
+		s.expect("function pause shop", cli.Unavailable, "level_too_low", `"outcome":"not_applied"`, "!another attempt")
+		s.expect("call registry.pause.shop", cli.Unavailable, "!may or may not")
+		s.expect("call registry.pause.shop --id used", cli.Unavailable, `"outcome":"unknown"`, "may or may not")
+	})
+}
+
 func TestFunctionRemove(t *testing.T) {
 	withShop(t, func(t *testing.T, s shop) {
 		streams := []string{"KV_muster_fn_shop", "MUSTER_FN_shop"}
@@ -170,7 +184,7 @@ func TestFunctionRemove(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		s.expect("function remove shop --id once -o table", cli.OK, "changed yes")
+		s.expect("function remove shop --id once -o table", cli.OK, "changed yes", "muster dead list --function shop")
 		s.expect("function list -o table", cli.OK, "There are no functions.")
 		s.report(`"stopped":true`)
 		s.expect("function remove shop --id once", cli.OK) // a retry leaves the newer registration

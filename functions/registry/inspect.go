@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"muster/internal/custom"
@@ -118,12 +119,20 @@ func assess(s wire.FunctionStatus, oldestLetter uint64) (state, command string) 
 		return state, custom.QuotaCommand(s.Function)
 	case state != wire.FunctionSilent && oldestLetter != 0:
 		return state, fmt.Sprint("muster dead show ", oldestLetter)
-	case s.Deployment != nil:
+	case s.Deployment != nil && (state == wire.FunctionSilent || slices.ContainsFunc(s.Deployment.Nodes, mayHaveLogged)):
 		return state, "muster function logs " + s.Function
 	case state != wire.FunctionSilent:
 		return state, "" // its problems say what to do, and muster status would refer back here
 	}
 	return state, "muster status" // it shows a failure of the function's host, its app or NATS
+}
+
+// mayHaveLogged reports whether the function's own output may explain a node's problems. The problem of work
+// that is being retried already has the cause.
+func mayHaveLogged(node wire.FunctionNode) bool {
+	return slices.ContainsFunc(node.Problems, func(problem string) bool {
+		return !strings.Contains(problem, " has been pending since ")
+	})
 }
 
 // maxDeadSubjects is the most subjects whose dead letters are counted one by one.

@@ -9,6 +9,7 @@ import (
 	"muster/internal/custom"
 	"muster/internal/health"
 	"muster/internal/reserve"
+	"muster/internal/written"
 	"muster/runtime"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -169,14 +170,14 @@ func (r *registry) withResizeLock(parent context.Context, f func(context.Context
 		if err != nil || !revision.Absent() {
 			return err == nil, err
 		}
-		mine, err := bucket.Write(ctx, []store.Entry{{Key: key, Value: []byte("{}"), Follows: revision.Revision, TTL: resizeLockTTL}})
+		mine, err := bucket.Write(written.Ignore(ctx), []store.Entry{{Key: key, Value: []byte("{}"), Follows: revision.Revision, TTL: resizeLockTTL}})
 		if _, isConflict := errors.AsType[*store.Conflict](err); isConflict {
 			return true, nil
 		} else if err != nil {
 			return false, wire.Errorf(wire.Unavailable, "cannot write to bucket %s", wire.BucketFunctions).With("reason", wire.JetStreamUnavailable).Because(err)
 		}
 		if err = f(ctx); ctx.Err() == nil {
-			_, _ = store.DeleteAt(ctx, bucket, key, mine) // the lock also expires
+			_, _ = store.DeleteAt(written.Ignore(ctx), bucket, key, mine) // the lock also expires
 		}
 		return false, err
 	}

@@ -111,8 +111,8 @@ func (r *registry) addStorage(ctx context.Context, s *wire.FunctionStatus, bucke
 
 	switch {
 	case quota.NearlyFull():
-		s.Problems = append(s.Problems, fmt.Sprintf("its bucket is %d%% full, and new data is refused at %d%%; %sraise its quota: %s",
-			int(100*quota.Share()), reserve.AddPercent, adviceFor(s.Function, s.StorageUse), custom.QuotaCommand(s.Function)))
+		s.Problems = append(s.Problems, fmt.Sprintf("its bucket is %.0f%% full, and new data is refused if it would fill more than %d%%; %sraise its quota: %s",
+			100*quota.Share(), reserve.AddPercent, adviceFor(s.Function, s.StorageUse), custom.QuotaCommand(s.Function)))
 	case health.Quota{Used: u.Bytes, Limit: u.Limit}.NearlyFull():
 		s.Problems = append(s.Problems, "its bucket is nearly full at "+health.FormatBytes(u.Limit)+", and has not grown; if that lasts, raise --max-file-store, or remove a function with its data")
 	}

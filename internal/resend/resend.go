@@ -52,6 +52,19 @@ func AllowSlow(ctx context.Context, latency time.Duration) context.Context {
 	return context.WithValue(ctx, latencyKey{}, expected)
 }
 
+type copiedKey struct{}
+
+// NoteCopies returns a context under which [Request] sets copied before it sends a copy.
+func NoteCopies(ctx context.Context, copied *atomic.Bool) context.Context {
+	return context.WithValue(ctx, copiedKey{}, copied)
+}
+
+func noteCopy(ctx context.Context) {
+	if copied, ok := ctx.Value(copiedKey{}).(*atomic.Bool); ok {
+		copied.Store(true)
+	}
+}
+
 // interval returns how long to wait before the next attempt. It grows with the recent latency,
 // so that repeats do not add to an overload, and with the time that the request has taken so far.
 func interval(latency, elapsed time.Duration) time.Duration {
@@ -98,6 +111,7 @@ func Request(ctx context.Context, nc *nats.Conn, msg *nats.Msg) (*nats.Msg, erro
 				go func() { pinged <- ping(ctx, nc, left) }()
 			case resending && left >= minTimeout:
 				open, drained = open+1, false
+				noteCopy(ctx)
 				go attempt(ctx, nc, withTimeout(msg, left), false, results)
 				timer.Reset(min(interval(time.Duration(latency.Load()), elapsed), left))
 			case left > 0:

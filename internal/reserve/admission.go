@@ -61,7 +61,11 @@ func (d Demand) FitsBytes(used Amount, limit int64) bool {
 // FitsLoad reports whether the pending keys stay within their share of the quota. That share rises with the
 // depth, so a tree of sends that is too wide for it is worked off branch by branch.
 func (d Demand) FitsLoad(used Amount, quota int64) bool {
+	return quota == 0 || d.Load <= 0 || d.Deletes || used.Load+d.Load <= quota*d.LoadPercent()/100
+}
+
+// LoadPercent returns how much of the quota the pending keys may take after the change.
+func (d Demand) LoadPercent() int64 {
 	const wideSteps, maxDepth = 4, 17
-	percent := int64(PendingPercent + 4*min(d.Depth, wideSteps) + min(d.Depth, maxDepth))
-	return quota == 0 || d.Load <= 0 || d.Deletes || used.Load+d.Load <= quota*percent/100
+	return int64(PendingPercent + 4*min(d.Depth, wideSteps) + min(d.Depth, maxDepth))
 }

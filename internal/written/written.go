@@ -16,3 +16,12 @@ func Mark(ctx context.Context) {
 		flag.Store(true)
 	}
 }
+
+// Ignore returns a context whose writes do not count, such as those of a lock.
+func Ignore(ctx context.Context) context.Context {
+	return context.WithValue(ctx, Key{}, new(atomic.Bool))
+}
+
+// OnlyByOthers ends the message of an error if the attempt itself has written nothing. A caller that knows
+// all attempts with its request id can conclude the outcome from that, so the text must not change.
+const OnlyByOthers = "another attempt with this request id may have been applied, so repeat the request with the same id"

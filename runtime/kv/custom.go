@@ -109,6 +109,7 @@ func (a *Account) Resize(ctx context.Context, info *jetstream.StreamInfo, limit,
 	config := info.Config
 	config.MaxBytes = limit
 	reserve.SetQuota(&config, quota)
+	written.Mark(ctx)
 	if _, err := a.link.JS.UpdateStream(ctx, config); err != nil {
 		return server.AsUnavailable("stream "+config.Name, err)
 	}

@@ -112,6 +112,9 @@ type Awaited struct {
 
 // Name describes a for an operator.
 func (a Awaited) Name() string {
+	if a.Function == "" && a.Op == EffectFetch {
+		return "the fetch from " + a.Destination()
+	}
 	if a.Function == "" {
 		return "the effect " + a.Op
 	}

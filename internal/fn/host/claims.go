@@ -194,6 +194,10 @@ func (s *space) awaitQueued(ctx context.Context, d reserve.Demand) error {
 	return s.await(ctx, d)
 }
 
+// errNoSpace is the cause of every error from [space.errFull].
+var errNoSpace = errors.New("no space")
+
+// errFull returns the error of a change that does not fit. Status shows it, so it does not refer to status.
 func (s *space) errFull(m *measurement, d reserve.Demand) error {
 	name, b, size := s.def.Name, m.Bucket, health.FormatBytes
 	used := m.used().Plus(s.unmeasured(m))
@@ -204,19 +208,24 @@ func (s *space) errFull(m *measurement, d reserve.Demand) error {
 		remedy = "raise --max-file-store"
 	}
 
+	isOverloaded := !d.FitsLoad(used, m.ceiling)
+	if isOverloaded || d.Depth > 0 {
+		remedy += "; if the function loops, end that instead: muster function pause " + name + " --drop"
+	}
+
 	var e *wire.Error
 	switch {
-	case !d.FitsLoad(used, m.ceiling):
-		e = wire.Errorf(wire.Unavailable, "function %s has too many waiting sends and fetches: they count %s of its %s; muster function status %[1]s shows what they wait for; try again later, or %[4]s",
-			name, size(used.Load), size(m.ceiling), remedy)
+	case isOverloaded:
+		e = wire.Errorf(wire.Unavailable, "function %s has too many waiting sends and fetches: at 1 KiB or more each they count %s, and may take %d%% of its %s; let them finish, or %s",
+			name, size(used.Load), d.LoadPercent(), size(m.ceiling), remedy)
 	case !d.FitsBytes(m.used(), b.Quota):
-		e = wire.Errorf(wire.Unavailable, "function %s has no space for the change: it uses %s of its quota of %s; muster function status %[1]s shows what takes it; free some, or %[4]s",
-			name, size(b.Bytes), size(b.Quota), remedy)
+		e = wire.Errorf(wire.Unavailable, "function %s has no space for the change: it uses %s of its quota of %s, and such a change may fill %d%%; free some, or %s",
+			name, size(b.Bytes), size(b.Quota), d.Percent(), remedy)
 	case refusal != nil:
 		e = wire.Errorf(wire.Unavailable, "function %s has no space for the change: it uses %s of %s, and cannot grow: %s",
 			name, size(b.Bytes), size(b.Limit), refusal.reason)
 	default:
 		e = wire.Errorf(wire.Unavailable, "function %s is waiting for its storage to grow; try again", name)
 	}
-	return e.With("reason", wire.JetStreamUnavailable).With("outcome", wire.NotApplied)
+	return e.With("reason", wire.JetStreamUnavailable).With("outcome", wire.NotApplied).Because(errNoSpace)
 }

@@ -47,7 +47,7 @@ func (h *host) jobs() (all []spec.Op) {
 		effect := h.def.Effects[name]
 		all = addJob(all, name, effect.Check, func(ctx context.Context, r *spec.Request[anyBody]) error {
 			_, err := h.runEffect(ctx, effect, r.Origin.Cause, core.KeyOf(r.IDs[1]), r.Data)
-			h.problems.delivered(r.Origin.Cause, "the effect "+name, r.Header, err)
+			h.problems.delivered(r.Origin.Cause, core.Awaited{Op: name, Body: r.Data}.Name(), r.Header, err)
 			return err
 		})
 	}

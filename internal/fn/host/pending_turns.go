@@ -159,10 +159,15 @@ func (t *term) isFinished(e *entry) bool {
 	return !t.index.Has(e.Item)
 }
 
-// failed records that an attempt at some work has failed.
+// failed records that an attempt at some work has failed. A wait for space is normal while a backlog drains, so
+// it is not a problem. Status reports the work as stalled if nothing moves.
 func (t *term) failed(l loaded, err error) {
-	t.problems.record(l.Key, l.name(), time.Now().Add(l.Created.Sub(t.now())), err)
 	t.noteCause(l.entry, err)
+	if errors.Is(err, errNoSpace) {
+		t.problems.attempted(l.Key, "", nil)
+		return
+	}
+	t.problems.record(l.Key, l.name(), time.Now().Add(l.Created.Sub(t.now())), err)
 }
 
 func (t *term) noteCause(e *entry, err error) {

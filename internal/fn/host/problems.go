@@ -3,6 +3,7 @@ package host
 import (
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -22,7 +23,8 @@ type problems struct {
 	log *slog.Logger
 
 	mu      sync.Mutex
-	failing map[string]failure // by the id of the work
+	failing map[string]failure   // by the id of the work
+	logged  map[string]time.Time // when each kind of work last had a failure logged
 	running map[uint64]running
 	runs    uint64 // the last key of running
 }
@@ -42,6 +44,7 @@ type failure struct {
 
 const (
 	reportAfter = 10 * time.Second
+	logInterval = 10 * time.Second
 	// forgetAfter exceeds the longest pause between retries, plus an attempt that is no effect. Another
 	// replica may have taken over.
 	forgetAfter = 75 * time.Second
@@ -107,8 +110,22 @@ func (p *problems) record(id, what string, queued time.Time, err error) {
 			p.failing = map[string]failure{}
 		}
 		p.failing[id] = failure{what, wire.AsError(err).Message, queued, now}
-		p.log.Warn("background work failed; retrying", "work", what, "cause", err)
+		p.logFailure(what, now, err)
 	}
+}
+
+// logFailure logs one failure of a kind of work in each logInterval. The caller holds p.mu.
+func (p *problems) logFailure(what string, now time.Time, err error) {
+	maps.DeleteFunc(p.logged, func(_ string, at time.Time) bool { return now.Sub(at) >= logInterval })
+	if _, isRecent := p.logged[what]; isRecent {
+		return
+	}
+
+	if p.logged == nil {
+		p.logged = map[string]time.Time{}
+	}
+	p.logged[what] = now
+	p.log.Warn("background work failed; retrying", "work", what, "cause", err)
 }
 
 // list describes the oldest failure of each kind of work that has lasted, and the calls that are stuck.

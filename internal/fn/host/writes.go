@@ -28,7 +28,8 @@ func (h *host) messageEntries(messages []core.Message, lack error) ([]store.Entr
 	case len(messages) == 0:
 		return nil, nil
 	case lack != nil && slices.ContainsFunc(messages, func(m core.Message) bool { return m.Ordered }):
-		return nil, wire.Errorf(wire.Unavailable, "cannot make an ordered send: %s", wire.AsError(lack).Message).With("reason", wire.LevelTooLow).Because(lack)
+		return nil, wire.Errorf(wire.Unavailable, "cannot make an ordered send: %s", wire.AsError(lack).Message).
+			With("reason", wire.LevelTooLow).With("outcome", wire.NotApplied).Because(lack)
 	case lack != nil:
 		entry, err := outboxEntry(messages)
 		return []store.Entry{entry}, err

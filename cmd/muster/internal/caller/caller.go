@@ -37,6 +37,7 @@ type Client struct {
 	// and no command changes one subject twice.
 	requestID string
 	idGiven   bool        // requestID is from --id, so an earlier run may have used it
+	ownsID    bool        // this client has made requestID up, so it knows of every attempt with it
 	uncertain atomic.Bool // a change has failed in a way that leaves its outcome unknown
 
 	Connect func() error    // connects on the first call; later calls return the same result
@@ -62,6 +63,7 @@ func New(connFlags connection.Flags, timeout time.Duration, id *string) (*Client
 	}
 	c := (&Client{flags: connFlags, timeout: timeout, requestID: *cmp.Or(id, new(nuid.Next()))}).Fork()
 	c.idGiven = id != nil
+	c.ownsID = id == nil
 	return c, nil
 }
 

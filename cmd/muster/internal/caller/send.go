@@ -45,7 +45,14 @@ func (c *Client) Send(ctx context.Context, subject string, body []byte) (respons
 	defer abort(nil)
 	defer context.AfterFunc(c.Denied, func() { abort(context.Cause(c.Denied)) })()
 	ctx, id, repeatable := c.allowResend(ctx, subject)
-	reply, err := c.exchange(ctx, subject, id, body, repeatable)
+
+	var sent attempts
+	reply, err := c.exchange(ctx, &sent, subject, id, body, repeatable)
+	if err == nil && id != "" && c.ownsID && sent.wereAllRefused() {
+		reply.Data = asNotApplied(reply.Data)
+		return reply.Data, replyError(reply)
+	}
+
 	switch {
 	case errors.Is(err, nats.ErrReconnectBufExceeded):
 		return nil, cli.Exit(cli.Unavailable, errors.New("the connection to NATS was lost; the request was not sent"))
@@ -102,7 +109,7 @@ func (c *Client) allowResend(ctx context.Context, subject string) (_ context.Con
 
 // exchange returns the reply to a request. Until c.timeout ends, it waits for a lost connection and
 // retries a repeatable request that was answered with an outage.
-func (c *Client) exchange(ctx context.Context, subject, id string, body []byte, repeatable bool) (*nats.Msg, error) {
+func (c *Client) exchange(ctx context.Context, sent *attempts, subject, id string, body []byte, repeatable bool) (*nats.Msg, error) {
 	var outage *nats.Msg // the best such reply, which explains more than a retry without a reply
 	deadline := time.Now().Add(c.timeout)
 	for attempt, left := 0, c.timeout; ; attempt++ {
@@ -112,7 +119,7 @@ func (c *Client) exchange(ctx context.Context, subject, id string, body []byte, 
 		if id != "" {
 			msg.Header.Set(wire.HeaderRequestID, id)
 		}
-		reply, err := resend.Request(ctx, c.nc, msg)
+		reply, err := sent.request(ctx, c.nc, msg)
 		switch {
 		case err == nil && repeatable && isOutage(reply):
 			outage = betterReply(outage, reply)
@@ -161,6 +168,9 @@ func isOutage(reply *nats.Msg) bool {
 	e := ParseErrorReply(reply.Data)
 	if e == nil || e.Details["reason"] == wire.PermissionDenied || e.Details["reason"] == wire.ServerTooOld {
 		return false
+	}
+	if e.Details["needed_level"] != nil { // only an upgrade or the end of a hold raises a level that is known
+		return strings.Contains(e.Message, "the level is not known yet")
 	}
 	if e.Code == wire.DeadlineExceeded { // a function gives up on an unconfirmed write long before the command's timeout
 		return e.Details["outcome"] != wire.Recorded

@@ -52,7 +52,7 @@ func (n Named) change(ctx context.Context, std cli.Streams, client *caller.Clien
 	if err != nil {
 		return err
 	}
-	n.warnOfExternalReplicas(ctx, std, client)
+	n.warnOfStatus(ctx, std, client)
 	if !n.Output.UseTable(std.Out) {
 		return printJSON(std, deployed{n.Function, d.Live, change.Changed, d.Nodes})
 	}
@@ -179,10 +179,17 @@ func describeNode(node wire.FunctionNode) (text string) {
 	return text
 }
 
-// warnOfExternalReplicas warns of replicas that neither a deployment nor a removal stops.
-func (n Named) warnOfExternalReplicas(ctx context.Context, std cli.Streams, client *caller.Client) {
+// warnOfStatus warns of a pause, and of replicas that neither a deployment nor a removal stops.
+func (n Named) warnOfStatus(ctx context.Context, std cli.Streams, client *caller.Client) {
 	var status wire.FunctionStatus
-	if client.Request(ctx, n.subject("status"), nil, &status) == nil && slices.ContainsFunc(status.Versions, isExternal) {
+	if client.Request(ctx, n.subject("status"), nil, &status) != nil {
+		return
+	}
+
+	if !status.Paused.IsZero() {
+		fmt.Fprintf(std.Err, "warning: the queued work of %s is paused; to continue it: muster function resume %[1]s\n", n.Function)
+	}
+	if slices.ContainsFunc(status.Versions, isExternal) {
 		fmt.Fprintf(std.Err, "warning: replicas of %s run outside the nodes, and still answer requests; stop them\n", n.Function)
 	}
 }

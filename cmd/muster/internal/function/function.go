@@ -120,6 +120,3 @@ func printResult[T any](std cli.Streams, f Flags, result T) error {
 func viewOf[Reply any](f Flags, out io.Writer) reply.View {
 	return reply.View{Screen: screen.Of(out), Now: time.Now(), Named: f.Connection.Named(), Type: reflect.TypeFor[Reply]()}
 }
-
-// generic is the table of a reply that needs no explanation.
-func generic[Reply any](_ Reply, v reply.View, response []byte) string { return v.Reply(response) }

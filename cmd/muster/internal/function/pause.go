@@ -54,7 +54,14 @@ func (c pause) Run(ctx context.Context, std cli.Streams) error {
 		fmt.Fprintln(std.Err, "muster: some of the waiting work may be left; run this command again")
 		return err
 	}
-	return printResult(std, c.Flags, dropped)
+	if err := printResult(std, c.Flags, dropped); err != nil {
+		return err
+	}
+
+	if c.Output.UseTable(std.Out) {
+		fmt.Fprintf(std.Out, "%s is still paused. Once it is fixed: muster function resume %[1]s\n", c.Function)
+	}
+	return nil
 }
 
 func (c pause) confirm(ctx context.Context, std cli.Streams) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/cmd/muster/call/reply"
 	"muster/cmd/muster/cli"
 	"muster/cmd/muster/connection"
 	"muster/cmd/muster/internal/caller"
@@ -80,12 +81,19 @@ func (c remove) Run(ctx context.Context, std cli.Streams) error {
 
 func (c remove) keepData(ctx context.Context, std cli.Streams, client *caller.Client) error {
 	response, err := unregister(ctx, client, c.Function)
-	if _, err := show(std, c.Named, "remove", response, err, generic[wire.Unregistered]); err != nil {
+	if _, err := show(std, c.Named, "remove", response, err, removalTable); err != nil {
 		return err
 	}
 
-	c.warnOfExternalReplicas(ctx, std, client)
+	c.warnOfStatus(ctx, std, client)
 	return nil
+}
+
+func removalTable(u wire.Unregistered, v reply.View, response []byte) string {
+	if !u.Changed {
+		return v.Reply(response)
+	}
+	return v.Reply(response) + "Any waiting work became dead letters, whose replays have no order: muster dead list --function " + u.Function + "\n"
 }
 
 // unregister repeats registry.remove until the function's waiting work has become dead letters. Its results are
@@ -94,9 +102,9 @@ func unregister(ctx context.Context, client *caller.Client, function string) ([]
 	defer func() { client.NoResend = false }()
 
 	for {
-		var reply wire.Unregistered
+		var result wire.Unregistered
 		response, err := client.Send(ctx, wire.Subject(wire.Registry, "remove", function), []byte("{}"))
-		if err != nil || json.Unmarshal(response, &reply) != nil || !reply.Unfinished {
+		if err != nil || json.Unmarshal(response, &result) != nil || !result.Unfinished {
 			return response, err
 		}
 		client.NoResend = true // copies would compete for the same work
