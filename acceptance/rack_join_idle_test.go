@@ -12,6 +12,7 @@ import (
 	"muster/functions/join"
 	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
+	"muster/wire"
 )
 
 // idleTime is longer than the interval of any periodic traffic. Sleds announce themselves every 10
@@ -52,6 +53,7 @@ func TestIdleRacksCostNoTraffic(t *testing.T) {
 			switch {
 			case strings.HasPrefix(m.Subject, "$KV.muster_sleds.913-0000019.idle"):
 				announced[m.Subject]++
+			case m.Subject == wire.APIMessageGet("KV_muster_functions") && strings.Contains(string(m.Data), "level.cluster"): // a poll of each replica
 			case !ofReplicas.MatchString(m.Subject) && !serverSubjects.MatchString(m.Subject), strings.Contains(m.Subject, "idle"):
 				if time.Since(begun) < 2*time.Second { // the driver's last ack and its poll of the sleds follow the reply
 					quiet = time.Now()

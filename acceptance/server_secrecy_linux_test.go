@@ -14,6 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/release"
 	"muster/internal/testing/tier"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -154,8 +155,6 @@ func TestServer_SealsSecretsAndAuthenticatesBackups(t *testing.T) {
 
 // asReleased makes a backup look like one of version 3, which has no MAC.
 func asReleased(t *testing.T, backup string) string {
-	if strings.Contains(backupText(t, backup), `"version":2`) { // a new cluster has it once it seals secrets
-		backup = editBackup(t, backup, `"version":2`, `"version":1`)
-	}
+	backup = editBackup(t, backup, fmt.Sprintf(`"version":%d`, release.Current), `"version":1`) // a new cluster's format is its level
 	return editBackup(t, backup, `"mac":`, `"no_mac":`)
 }

@@ -17,39 +17,49 @@ import (
 // not acknowledged. It outlasts the idempotency records of requests and the stream's deduplication.
 func TestTransfersAreExactAcrossAnOutageOfAnHour(t *testing.T) {
 	tier.Slow(t)
-	onEachPath(t, "bank", func(t *testing.T, w *world) {
-		replicas := []*replica{start(w, banktest.New()), start(w, banktest.New())}
-		load := banktest.StartLoad(t.Context(), natstest.Connect(t, w.server.URL(), nats.MaxReconnects(-1)), time.Second)
-		time.Sleep(3 * time.Second)
-		replicas[0].kill()
-		replicas[0] = start(w, banktest.New())
-		time.Sleep(3 * time.Second)
-		// A request may be repeated for only 10 minutes, so the callers finish first.
-		load.Stop()
-		w.expect(`{"balance":-5}`, "bank.transfer.last", `{"to":"first","amount":5}`)
-		w.await(`"balance":5}`, "bank.view.first")
-		for _, r := range replicas {
-			r.proxy.Cut()
-		}
-		unpurged, timers := len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._work.>")), len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._timer.>"))
-		unpurged += len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._out.*"))
-		if unpurged == 0 || timers == 0 || load.Check() == nil {
-			t.Fatalf("the outage interrupts nothing: %d sends, %d timers", unpurged, timers)
-		}
-		replicas[0].stop()
-		w.server.Stop()
-		time.Sleep(time.Hour)
-		w.server.Up()
-		start(w, banktest.New()) // it publishes the outbox again
-		replicas[1].proxy.Heal()
-		w.eventually("the balances are exact", func() bool { return load.Check() == nil })
-		time.Sleep(time.Minute)
-		must(t, load.Check())
-		w.expect(`"balance":5}`, "bank.view.first", "")
-		if n := len(w.deadLetters()) + len(w.messages(wire.StreamTriggers, ">")); n > 0 || load.Done.Load() < 200 {
-			t.Errorf("%d triggers are left or dead after %d transfers", n, load.Done.Load())
-		}
+	inWorld(t, transferAcrossAnOutage)
+}
+
+func TestTransfersThroughTheOutboxAreExactAcrossAnOutageOfAnHour(t *testing.T) {
+	tier.Full(t)
+	inWorld(t, func(t *testing.T, w *world) {
+		w.reportReleasedReplica("bank")
+		transferAcrossAnOutage(t, w)
 	})
+}
+
+func transferAcrossAnOutage(t *testing.T, w *world) {
+	replicas := []*replica{start(w, banktest.New()), start(w, banktest.New())}
+	load := banktest.StartLoad(t.Context(), natstest.Connect(t, w.server.URL(), nats.MaxReconnects(-1)), time.Second)
+	time.Sleep(3 * time.Second)
+	replicas[0].kill()
+	replicas[0] = start(w, banktest.New())
+	time.Sleep(3 * time.Second)
+	// A request may be repeated for only 10 minutes, so the callers finish first.
+	load.Stop()
+	w.expect(`{"balance":-5}`, "bank.transfer.last", `{"to":"first","amount":5}`)
+	w.await(`"balance":5}`, "bank.view.first")
+	for _, r := range replicas {
+		r.proxy.Cut()
+	}
+	unpurged, timers := len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._work.>")), len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._timer.>"))
+	unpurged += len(w.messages("KV_muster_fn_bank", "$KV.muster_fn_bank._out.*"))
+	if unpurged == 0 || timers == 0 || load.Check() == nil {
+		t.Fatalf("the outage interrupts nothing: %d sends, %d timers", unpurged, timers)
+	}
+	replicas[0].stop()
+	w.server.Stop()
+	time.Sleep(time.Hour)
+	w.server.Up()
+	start(w, banktest.New()) // it publishes the outbox again
+	replicas[1].proxy.Heal()
+	w.eventually("the balances are exact", func() bool { return load.Check() == nil })
+	time.Sleep(time.Minute)
+	must(t, load.Check())
+	w.expect(`"balance":5}`, "bank.view.first", "")
+	if n := len(w.deadLetters()) + len(w.messages(wire.StreamTriggers, ">")); n > 0 || load.Done.Load() < 200 {
+		t.Errorf("%d triggers are left or dead after %d transfers", n, load.Done.Load())
+	}
 }
 
 // A trigger from any other publisher would be dead-lettered after 20 deliveries.

@@ -27,6 +27,9 @@ func (x *exchange) requestOutcome(e *wire.Error) *wire.Error {
 	// A rejection covers the earlier attempts with its id, because their outcome would have replaced it.
 	case x.in.RequestID != "" && (e.Status() >= 500 || e.Retryable()):
 		caveat = written.OnlyByOthers
+		if outcome != nil {
+			whole.With(written.AttemptOutcome, wire.NotApplied)
+		}
 	// A handler may have crashed at any point, and the effects of a sled's ops are not tracked.
 	case e.Code == wire.Internal || !x.op.Changes:
 	default:

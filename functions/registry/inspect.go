@@ -119,7 +119,7 @@ func assess(s wire.FunctionStatus, oldestLetter uint64) (state, command string) 
 		return state, custom.QuotaCommand(s.Function)
 	case state != wire.FunctionSilent && oldestLetter != 0:
 		return state, fmt.Sprint("muster dead show ", oldestLetter)
-	case s.Deployment != nil && (state == wire.FunctionSilent || slices.ContainsFunc(s.Deployment.Nodes, mayHaveLogged)):
+	case s.Deployment != nil && (state == wire.FunctionSilent || !slices.ContainsFunc(s.Waiting, hasCause)):
 		return state, "muster function logs " + s.Function
 	case state != wire.FunctionSilent:
 		return state, "" // its problems say what to do, and muster status would refer back here
@@ -127,13 +127,8 @@ func assess(s wire.FunctionStatus, oldestLetter uint64) (state, command string) 
 	return state, "muster status" // it shows a failure of the function's host, its app or NATS
 }
 
-// mayHaveLogged reports whether the function's own output may explain a node's problems. The problem of work
-// that is being retried already has the cause.
-func mayHaveLogged(node wire.FunctionNode) bool {
-	return slices.ContainsFunc(node.Problems, func(problem string) bool {
-		return !strings.Contains(problem, " has been pending since ")
-	})
-}
+// hasCause reports whether status itself explains why work waits, which the function's log would not.
+func hasCause(w wire.WaitingWork) bool { return w.Cause != "" }
 
 // maxDeadSubjects is the most subjects whose dead letters are counted one by one.
 const maxDeadSubjects = 10_000

@@ -79,7 +79,7 @@ func (g *Gate) Require(level int, feature string) error {
 		return nil
 	}
 	return wire.Errorf(wire.Unavailable, "%s needs level %d, but %s", feature, level, s.Obstacle()).
-		With("reason", wire.LevelTooLow).With("needed_level", level).With("outcome", wire.NotApplied)
+		With("reason", wire.LevelTooLow).With("level", s.Level).With("needed_level", level).With("outcome", wire.NotApplied)
 }
 
 // Outdated returns an error if the cluster may hold formats that this binary does not know.

@@ -22,6 +22,9 @@ func Ignore(ctx context.Context) context.Context {
 	return context.WithValue(ctx, Key{}, new(atomic.Bool))
 }
 
-// OnlyByOthers ends the message of an error if the attempt itself has written nothing. A caller that knows
-// all attempts with its request id can conclude the outcome from that, so the text must not change.
+// AttemptOutcome is the detail of an error that says that the attempt itself has written nothing. A caller that
+// knows all attempts with its request id can conclude the outcome from that.
+const AttemptOutcome = "attempt_outcome"
+
+// OnlyByOthers ends the message of such an error.
 const OnlyByOthers = "another attempt with this request id may have been applied, so repeat the request with the same id"

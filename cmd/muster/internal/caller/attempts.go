@@ -37,8 +37,7 @@ func isRefusedAttempt(reply *nats.Msg) bool {
 	if e == nil || e.Code != wire.Unavailable {
 		return false
 	}
-	outcome := e.Details["outcome"]
-	return outcome == wire.NotApplied || outcome == wire.Unknown && strings.HasSuffix(e.Message, written.OnlyByOthers)
+	return e.Details["outcome"] == wire.NotApplied || e.Details[written.AttemptOutcome] == wire.NotApplied
 }
 
 // asNotApplied removes the doubt about other attempts from the reply to a refused attempt.
@@ -46,6 +45,7 @@ func asNotApplied(response []byte) []byte {
 	e := ParseErrorReply(response)
 	e.Message = strings.TrimSuffix(e.Message, "; "+written.OnlyByOthers)
 	e.Details["outcome"] = wire.NotApplied
+	delete(e.Details, written.AttemptOutcome)
 
 	certain, err := Encode(e)
 	if err != nil {

@@ -170,7 +170,7 @@ func isOutage(reply *nats.Msg) bool {
 		return false
 	}
 	if e.Details["needed_level"] != nil { // only an upgrade or the end of a hold raises a level that is known
-		return strings.Contains(e.Message, "the level is not known yet")
+		return fmt.Sprint(e.Details["level"]) == "0"
 	}
 	if e.Code == wire.DeadlineExceeded { // a function gives up on an unconfirmed write long before the command's timeout
 		return e.Details["outcome"] != wire.Recorded
