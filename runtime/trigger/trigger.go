@@ -78,8 +78,8 @@ type Delivery struct {
 
 	// These fields are used only for a custom function; see turns.go.
 	waiting     atomic.Pointer[request] // nil from its turn on
-	endTurn     func()
-	isLookahead bool // it has given its slot back
+	turn        *sync.WaitGroup         // waits for its outcome
+	isLookahead bool                    // it has given its slot back
 
 	// The remaining fields are used only for dead-lettering.
 	reason        *wire.Error // why the trigger failed

@@ -80,7 +80,7 @@ func (t *Triggers) takeTurn(_ string, deliveries []*Delivery) lanes.Result {
 			continue
 		}
 		outcomes.Add(1)
-		d.endTurn = outcomes.Done
+		d.turn = &outcomes
 		r.in.Arrived = time.Now()
 
 		switch e := d.checkLimits(r.op, r.in, r.in.Arrived); {
@@ -102,8 +102,8 @@ func (t *Triggers) takeTurn(_ string, deliveries []*Delivery) lanes.Result {
 
 // release makes room for another trigger. It is called once for each delivery.
 func (d *Delivery) release() {
-	if d.endTurn != nil {
-		d.endTurn()
+	if d.turn != nil {
+		d.turn.Done()
 	}
 	if !d.isLookahead {
 		d.puller.Release()

@@ -216,7 +216,7 @@ func TestQueue_AQuickKeyOvertakesAndNoneStarves(t *testing.T) {
 		}
 
 		for range slow {
-			if q.Pop() == q.Pop() {
+			if first, second := q.Pop(), q.Pop(); first == second {
 				t.Fatal("one kind of key has two turns in a row")
 			}
 			q.Charge("quick", time.Millisecond)
