@@ -54,8 +54,10 @@ type host struct {
 	tracer   spec.Tracer // nil if tracing is off
 	isHosted bool        // see [Options.Hosted]
 
-	preferred atomic.Bool            // this replica does the background work
-	lastWrite atomic.Uint64          // a recent revision that this replica has written
+	preferred atomic.Bool   // this replica does the background work
+	lastWrite atomic.Uint64 // a recent revision that this replica has written
+	// bulkUntil is when the consumers of a load in bulk will be gone, in Unix milliseconds.
+	bulkUntil atomic.Int64
 	seed      atomic.Pointer[string] // nil until it is loaded
 	problems  problems
 

@@ -87,11 +87,21 @@ func (t *term) observe(revisions []wire.Revision, f freshness) {
 	t.activeAt, t.countedTo = time.Now(), revisions[len(revisions)-1].Time
 }
 
+// defersPurges reports whether purges should wait for a load in bulk. After each purge, JetStream counts all
+// keys again for each of the load's consumers.
+func (h *host) defersPurges() bool {
+	m := h.space.latest.Load()
+	hasSpace := m != nil && (m.ceiling == 0 || m.Bucket.Bytes < m.ceiling*2/3)
+	return hasSpace && time.Now().UnixMilli() < h.bulkUntil.Load()
+}
+
 // loadInBulk has the registry read the revisions from after to about end, which costs a fraction of single
 // reads. It returns the last one that it got. It gives up at any error, because single reads can do the rest.
 func (t *term) loadInBulk(ctx context.Context, after, end uint64) uint64 {
 	for after+bulkFrom < end && time.Now().After(t.nextBulk) && !t.wasReset() {
 		began := time.Now()
+		t.bulkUntil.Store(began.Add(2 * pageTimeout).UnixMilli())
+
 		var page custom.EventPage
 		asking, cancel := context.WithTimeout(ctx, pageTimeout)
 		err := t.askRegistry(asking, custom.EventsSubject(t.def.Name, t.def.Name), custom.EventQuery{PendingAfter: &after}, &page)
@@ -108,7 +118,7 @@ func (t *term) loadInBulk(ctx context.Context, after, end uint64) uint64 {
 		t.observe(revisions, mayBeStale)
 		after = revisions[len(revisions)-1].Revision
 
-		ctxtime.Sleep(ctx, time.Since(began)) // the work that is loaded needs the CPU too
+		ctxtime.Sleep(ctx, 2*time.Since(began)) // the work that is loaded needs the CPU too
 	}
 	return after
 }

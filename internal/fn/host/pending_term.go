@@ -172,7 +172,7 @@ func (t *term) purgeMarkers(ctx context.Context) {
 
 		purgedAt = time.Now()
 		for _, p := range purges {
-			if t.wasReset() || t.bucket.Usable() != nil || t.bucket.Purge(ctx, p.Filter, p.Through) != nil {
+			if t.defersPurges() || t.wasReset() || t.bucket.Usable() != nil || t.bucket.Purge(ctx, p.Filter, p.Through) != nil {
 				break // the next round tries again
 			}
 			t.mu.Lock()

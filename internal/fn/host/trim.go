@@ -161,7 +161,7 @@ func (t *trimmer) run(ctx context.Context) {
 }
 
 func (t *trimmer) effort() effort {
-	if m := t.latest.Load(); m != nil && m.oldRevisions > 0 && t.preferred.Load() {
+	if m := t.latest.Load(); m != nil && m.oldRevisions > 0 && t.preferred.Load() && !t.defersPurges() {
 		return effortFor(m.Bucket)
 	}
 	return effort{}
