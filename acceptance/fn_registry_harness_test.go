@@ -19,6 +19,7 @@ func actAsCustomFunction(t *testing.T, nc *nats.Conn) {
 	mustRequest(t, nc, "muster.registry.report.demo", `{"replica":"r1","version":"1.0.0","new":true,"stopped":true}`).mustSucceed(t)
 	mustRequest(t, nc, "muster.registry.events.demo.rack", `{"after":{}}`).mustSucceed(t)
 	mustRequest(t, nc, "muster.registry.events.demo.demo", `{"timers_after":0}`).mustSucceed(t)
+	mustRequest(t, nc, "muster.registry.events.demo.demo", `{"pending_after":0}`).mustSucceed(t)
 	mustRequest(t, nc, "muster.registry.define.demo", `{"schemas":{"function":"demo"}}`).mustSucceed(t)
 	if _, err := nc.Request("$KV.muster_fn_demo._work.a.1", []byte(`{"id":"1","queue":"demo","op":"add","keys":["k"],"body":{}}`), startLimit); err != nil {
 		t.Fatal(err)

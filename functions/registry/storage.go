@@ -174,6 +174,9 @@ func (r *registry) withResizeLock(parent context.Context, f func(context.Context
 		if _, isConflict := errors.AsType[*store.Conflict](err); isConflict {
 			return true, nil
 		} else if err != nil {
+			if errors.Is(err, store.ErrUnacknowledged) { // the lock may stay until it expires
+				written.Mark(ctx)
+			}
 			return false, wire.Errorf(wire.Unavailable, "cannot write to bucket %s", wire.BucketFunctions).With("reason", wire.JetStreamUnavailable).Because(err)
 		}
 		if err = f(ctx); ctx.Err() == nil {
