@@ -152,7 +152,8 @@ func TestOrderedItemsFinishAfterTheEarlierOnesOfTheirSender(t *testing.T) {
 
 			turn := q.Next(now)
 			if turn == nil {
-				if now = q.WakeAt(); now.IsZero() {
+				now = q.WakeAt()
+				if now.IsZero() {
 					t.Fatalf("%v wait for nothing", unfinished)
 				}
 				continue

@@ -73,8 +73,8 @@ type gap struct {
 	left, right Amounts // for each sequence, in the runs beside it; empty where nothing was found
 }
 
-// doubt is high for a gap that may hold much, and higher if its ends differ.
-func (g gap) doubt() float64 {
+// uncertainty is high for a gap that may hold much, and higher if its ends differ.
+func (g gap) uncertainty() float64 {
 	left, right := g.left.sum(), g.right.sum()
 	return float64(g.to-g.from) * (max(left, right) + 2*math.Abs(left-right))
 }
@@ -86,13 +86,13 @@ type Read func(from uint64) (Revision, error)
 // it returns the estimate so far with it.
 //
 // Most sequences of a bucket may be deleted ones, and its contents may lie in a few narrow ranges. Each run
-// therefore divides the gap that leaves the most doubt.
+// therefore divides the gap that leaves the most uncertainty.
 func Estimate(first, last uint64, read Read) (Amounts, error) {
 	s := sampler{read: read, total: Amounts{}, gaps: []gap{{from: first, to: last + 1}}}
 
 	var err error
 	for run := 0; run < maxRuns && len(s.gaps) > 0 && err == nil; run++ {
-		slices.SortStableFunc(s.gaps, func(a, b gap) int { return cmp.Compare(b.doubt(), a.doubt()) })
+		slices.SortStableFunc(s.gaps, func(a, b gap) int { return cmp.Compare(b.uncertainty(), a.uncertainty()) })
 		g := s.gaps[0]
 
 		switch length := g.to - g.from; {

@@ -40,7 +40,7 @@ func isRefusedAttempt(reply *nats.Msg) bool {
 	return e.Details["outcome"] == wire.NotApplied || e.Details[written.AttemptOutcome] == wire.NotApplied
 }
 
-// asNotApplied removes the doubt about other attempts from the reply to a refused attempt.
+// asNotApplied removes the caveat about other attempts from the reply to a refused attempt.
 func asNotApplied(response []byte) []byte {
 	e := ParseErrorReply(response)
 	e.Message = strings.TrimSuffix(e.Message, "; "+written.OnlyByOthers)
