@@ -36,8 +36,9 @@ func TestRogues_SpareTheFleetAndOtherFunctions(t *testing.T) {
 	tier.Full(t)
 
 	for _, size := range []int{1, 3} {
-		t.Run(fmt.Sprint("loops,nodes=", size), func(t *testing.T) { checkBesideRogues(t, size, loopingRogue) })
-		t.Run(fmt.Sprint("fanout,nodes=", size), func(t *testing.T) { checkBesideRogues(t, size, fanOutRogue) })
+		t.Run(fmt.Sprint("loops,nodes=", size), func(t *testing.T) { checkBesideRogues(t, size, loopingRogue, true) })
+		t.Run(fmt.Sprint("runaway,nodes=", size), func(t *testing.T) { checkBesideRogues(t, size, fanOutRogue, false) })
+		t.Run(fmt.Sprint("fanout,nodes=", size), func(t *testing.T) { checkBesideRogues(t, size, fanOutRogue, true) })
 	}
 }
 
@@ -48,7 +49,8 @@ type rogueSite struct {
 	forRogues   []*nats.Conn // so that no probe queues behind their large requests
 }
 
-func checkBesideRogues(t *testing.T, size int, firstRogue string) {
+// checkBesideRogues gives each rogue five callers. Without hasCallers, the first rogue gets a single request.
+func checkBesideRogues(t *testing.T, size int, firstRogue string, hasCallers bool) {
 	var hanging atomic.Int64
 	dead := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		hanging.Add(1)
@@ -88,6 +90,11 @@ func checkBesideRogues(t *testing.T, size int, firstRogue string) {
 	defer stop()
 
 	for i, source := range rogues {
+		if i == 0 && !hasCallers {
+			mustRequest(t, nc, "muster.rogue0.run.k", "{}").mustDecode(t, &struct{}{})
+			continue
+		}
+
 		body := "{}"
 		if source == schemaRogue {
 			body = `{"v":[` + strings.Repeat("1,", 130_000) + `1]}`
@@ -157,6 +164,7 @@ func (s rogueSite) probe(duration time.Duration) map[string]time.Duration {
 	medians := map[string]time.Duration{}
 	for subject, all := range latencies {
 		slices.Sort(all)
+		s.t.Logf("%s: %d calls, p10 %v, p90 %v, slowest %v", subject, len(all), all[len(all)/10], all[len(all)*9/10], all[len(all)-1])
 		medians[subject] = all[len(all)/2].Round(10 * time.Microsecond)
 	}
 

@@ -29,6 +29,8 @@ type Query struct {
 	// Triggered comes with Claims, and names functions whose triggers wait. Only the node that leads a
 	// function's consumer sees those, and another node may run the function.
 	Triggered []string `json:"triggered,omitempty"`
+	// Called has some of the functions that have callers on the asking node. The backlogs of others rest for them.
+	Called []string `json:"called,omitempty"`
 }
 
 // Answer is the reply of one node.

@@ -1,65 +1,77 @@
 package lanes
 
 import (
-	"runtime"
 	"sync"
 	"time"
 )
 
-// This file shares a process between one function's backlog and the requests of the others. A backlog keeps
-// about two cores and the disk busy, and Go has no priorities. So while other functions get requests, a deep
-// backlog rests for a part of each period: half of it on two cores, and less on more.
+// This file tracks which functions have callers. A backlog rests for those of others (rest.go).
 
 const (
 	// NoteEvery is how often a function that gets requests should call [NoteRequest].
 	NoteEvery = 100 * time.Millisecond
-
-	restPeriod  = 500 * time.Millisecond
-	deepBacklog = 256
+	// callersFor is how long after a request its function counts as having callers. It outlasts the pause
+	// between two reports of a peer.
+	callersFor = 750 * time.Millisecond
 )
 
 // neighbours holds the latest requests of two different functions, newest first.
-type neighbours [2]struct {
+type neighbours struct {
+	mu     sync.Mutex
+	latest [2]request
+}
+
+type request struct {
 	function string
 	at       time.Time
 }
 
-func (n *neighbours) note(function string, now time.Time) {
-	if n[0].function != function {
-		n[1] = n[0]
-	}
-	n[0].function, n[0].at = function, now
-}
+func (r request) isRecent(now time.Time) bool { return now.Sub(r.at).Abs() < callersFor }
 
-// restUntil returns when a function's backlog may begin turns again, or zero if it may now. The periods follow
-// the wall clock, so that the nodes of a cluster, which all store each write, rest together.
-func (n *neighbours) restUntil(function string, cores int, now time.Time) time.Time {
-	other := n[0]
-	if other.function == function {
-		other = n[1]
-	}
-
-	left := restPeriod/time.Duration(max(cores, 2)) - now.Sub(now.Truncate(restPeriod))
-	if left <= 0 || now.Sub(other.at).Abs() > restPeriod {
-		return time.Time{}
-	}
-	return now.Add(left)
-}
-
-var process struct {
-	sync.Mutex
-	neighbours
-}
+// Every node stores a backlog's writes, so the callers of the other nodes count too.
+var process, peers neighbours
 
 // NoteRequest records that a function of this process has a caller.
-func NoteRequest(function string, now time.Time) {
-	process.Lock()
-	defer process.Unlock()
-	process.note(function, now)
+func NoteRequest(function string, now time.Time) { process.note(function, now) }
+
+// Called returns up to two functions that have callers in this process, for [NotePeer] on the other nodes.
+func Called(now time.Time) (functions []string) {
+	process.mu.Lock()
+	defer process.mu.Unlock()
+
+	for _, r := range process.latest {
+		if r.isRecent(now) {
+			functions = append(functions, r.function)
+		}
+	}
+	return functions
 }
 
-func restUntil(function string, now time.Time) time.Time {
-	process.Lock()
-	defer process.Unlock()
-	return process.restUntil(function, runtime.GOMAXPROCS(0), now)
+// NotePeer records that functions have callers on another node.
+func NotePeer(functions []string, now time.Time) {
+	for _, function := range functions {
+		peers.note(function, now)
+	}
+}
+
+func (n *neighbours) note(function string, now time.Time) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	if n.latest[0].function != function {
+		n.latest[1] = n.latest[0]
+	}
+	n.latest[0] = request{function, now}
+}
+
+// haveCallers reports whether any function but the given one has callers.
+func (n *neighbours) haveCallers(except string, now time.Time) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	other := n.latest[0]
+	if other.function == except {
+		other = n.latest[1]
+	}
+	return other.isRecent(now)
 }

@@ -61,6 +61,7 @@ type Queue[T any] struct {
 	delayed timeline[T] // items that were added for a later time
 	retries timeline[T]
 	budget  retryBudget
+	burst   burst
 	added   uint64
 	size    int
 }

@@ -20,6 +20,7 @@ type machine struct {
 	handler, write time.Duration
 	now, cpuFreeAt time.Time
 	running        []runningTurn
+	sharedCores    int // 0 if no other function has callers
 }
 
 type runningTurn struct {
@@ -35,9 +36,24 @@ func newMachine(handler, write time.Duration, items, keys int) *machine {
 	return m
 }
 
+// next returns a turn that begins before any running one ends, or nil.
+func (m *machine) next() *Turn[int] {
+	for m.sharedCores > 0 {
+		until := m.queue.RestUntil(m.sharedCores, m.now)
+		if until.IsZero() {
+			break
+		}
+		if len(m.running) > 0 && m.running[0].ends.Before(until) {
+			return nil
+		}
+		m.now = until
+	}
+	return m.queue.Next(m.now)
+}
+
 // step ends one turn, and returns the number of items that it has finished.
 func (m *machine) step() int {
-	for turn := m.queue.Next(m.now); turn != nil; turn = m.queue.Next(m.now) {
+	for turn := m.next(); turn != nil; turn = m.next() {
 		if m.cpuFreeAt.Before(m.now) {
 			m.cpuFreeAt = m.now
 		}
@@ -183,24 +199,37 @@ func TestOrderedItemsFinishAfterTheEarlierOnesOfTheirSender(t *testing.T) {
 	})
 }
 
-func TestBacklogRestsOnlyForTheCallersOfOtherFunctions(t *testing.T) {
-	rest := func(cores int, callersOf ...string) (percent int) {
-		var n neighbours
-		n.note("earlier", epoch.Add(-time.Second))
-		for i := range 100 {
-			now := epoch.Add(time.Duration(i) * restPeriod / 100)
-			for _, function := range callersOf {
-				n.note(function, now)
-			}
-			if n.restUntil("busy", cores, now).After(now) {
-				percent++
+func TestBacklogRestsForItsShareOfTheTime(t *testing.T) {
+	for cores, want := range map[int]float64{1: 0.5, 2: 0.5, 10: 0.9} {
+		for _, handler := range []time.Duration{time.Millisecond, 18 * time.Millisecond} {
+			for _, keys := range []int{10, 50_000} {
+				m := newMachine(handler, 2*time.Millisecond, 50_000, keys)
+				m.sharedCores = cores
+
+				finished := 0
+				for m.now.Sub(epoch) < 40*time.Second {
+					finished += m.step()
+				}
+				if got := float64(finished) * handler.Seconds() / 40; got < want-0.05 || got > want+0.11 {
+					t.Errorf("%d cores, handler %v, %d keys: it works for %.2f of the time", cores, handler, keys, got)
+				}
 			}
 		}
-		return percent
+	}
+}
+
+func TestOnlyRecentCallersOfOtherFunctionsCount(t *testing.T) {
+	var n neighbours
+	n.note("earlier", epoch.Add(-time.Second))
+	n.note("busy", epoch)
+	if n.haveCallers("busy", epoch) {
+		t.Error("an old request or the function's own counts")
 	}
 
-	got := []int{rest(2), rest(2, "busy"), rest(2, "other", "busy", "busy"), rest(1, "other"), rest(10, "other")}
-	if want := []int{0, 0, 50, 50, 10}; !slices.Equal(got, want) {
-		t.Errorf("it rests for %v percent of the time, want %v", got, want)
+	for _, function := range []string{"other", "busy", "busy"} {
+		n.note(function, epoch)
+	}
+	if !n.haveCallers("busy", epoch) {
+		t.Error("the function's own requests hide another's")
 	}
 }

@@ -1,6 +1,7 @@
 package lanes
 
 import (
+	"runtime"
 	"sync"
 	"time"
 )
@@ -68,8 +69,8 @@ func (r *Runner[T]) update(change func()) {
 	}
 
 	now := time.Now()
-	if r.queue.window.Paced && r.queue.Len() >= deepBacklog {
-		if until := restUntil(r.function, now); !until.IsZero() {
+	if process.haveCallers(r.function, now) || peers.haveCallers(r.function, now) {
+		if until := r.queue.RestUntil(runtime.GOMAXPROCS(0), now); !until.IsZero() {
 			r.setTimer(until)
 			return
 		}

@@ -223,7 +223,7 @@ func (h *Host) CheckGrants(function string, g wire.FunctionGrants) error {
 func (h *Host) answer(q deployment.Query) deployment.Answer {
 	a := deployment.Answer{Node: h.Name(), Level: release.Current, Functions: map[string]deployment.NodeState{}}
 	if q.Claims {
-		a.Claims = h.answerPeer(q.Triggered)
+		a.Claims = h.answerPeer(q)
 	}
 
 	for _, name := range q.Functions {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"muster/internal/deployment"
+	"muster/internal/lanes"
 )
 
 // This file exchanges the nodes' claims on functions; see [steer.Placement]. A node of an earlier release
@@ -87,9 +88,11 @@ func (h *Host) askPeers(ctx context.Context, queries <-chan deployment.Query) {
 }
 
 // answerPeer wakes the functions for which a peer has found triggers, and returns this node's claims.
-func (h *Host) answerPeer(triggered []string) (claims []string) {
+func (h *Host) answerPeer(q deployment.Query) (claims []string) {
+	lanes.NotePeer(q.Called, time.Now())
+
 	for _, i := range h.activeInstances() {
-		if slices.Contains(triggered, i.name) {
+		if slices.Contains(q.Triggered, i.name) {
 			i.demand.noteWork()
 		}
 		if i.demand.placement().Claims && !i.isRetired() {

@@ -10,6 +10,7 @@ import (
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
 	"muster/internal/deployment"
+	"muster/internal/lanes"
 	"muster/runtime/pulse"
 	"muster/wire"
 )
@@ -110,7 +111,7 @@ func (h *Host) watchStreams(ctx context.Context) {
 		}
 
 		now, err := h.observe()
-		query := deployment.Query{Claims: true}
+		query := deployment.Query{Claims: true, Called: lanes.Called(time.Now())}
 		for _, i := range active {
 			i.place(now, before, *h.peers.Load())
 			if err != nil || now.hasWork(before, i.name, i.def.Kinds(), len(i.def.Subscriptions) > 0) {
