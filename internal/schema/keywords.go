@@ -243,24 +243,41 @@ func (c *compiler) bounds(s *jsonschema.Schema) (checks []check) {
 			c.errs = append(c.errs, fmt.Errorf("the schema is invalid: no number can be %s %s", relation, text))
 			return
 		}
-		checks = append(checks, func(_ *pass, value any) *Violation {
+
+		problem := fmt.Sprintf("must be %s %s", relation, text)
+		checks = append(checks, func(p *pass, value any) *Violation {
 			number, isNumber := value.(exact.Number)
 			if !isNumber {
 				return nil
-			} else if n := rational(string(number)); n == nil {
+			}
+
+			if number != p.number {
+				p.number, p.parsed = number, rational(string(number))
+			}
+			if p.parsed == nil {
 				return violation("must have at most %d digits", maxDigits)
-			} else if !holds(n, limit) {
-				return violation("must be %s %s", relation, text)
+			}
+			if !holds(p.parsed, limit) {
+				return &Violation{Problem: problem}
 			}
 			return nil
 		})
 	}
-	add(s.Minimum, "at least", func(n, limit *big.Rat) bool { return n.Cmp(limit) >= 0 })
-	add(s.Maximum, "at most", func(n, limit *big.Rat) bool { return n.Cmp(limit) <= 0 })
-	add(s.ExclusiveMinimum, "greater than", func(n, limit *big.Rat) bool { return n.Cmp(limit) > 0 })
-	add(s.ExclusiveMaximum, "less than", func(n, limit *big.Rat) bool { return n.Cmp(limit) < 0 })
-	add(s.MultipleOf, "a multiple of", func(n, limit *big.Rat) bool { return limit.Sign() != 0 && n.Quo(n, limit).IsInt() })
+
+	add(s.Minimum, "at least", func(n, limit *big.Rat) bool { return compare(n, limit) >= 0 })
+	add(s.Maximum, "at most", func(n, limit *big.Rat) bool { return compare(n, limit) <= 0 })
+	add(s.ExclusiveMinimum, "greater than", func(n, limit *big.Rat) bool { return compare(n, limit) > 0 })
+	add(s.ExclusiveMaximum, "less than", func(n, limit *big.Rat) bool { return compare(n, limit) < 0 })
+	add(s.MultipleOf, "a multiple of", func(n, limit *big.Rat) bool { return limit.Sign() != 0 && new(big.Rat).Quo(n, limit).IsInt() })
 	return checks
+}
+
+// compare allocates nothing for integers. A check's garbage slows the whole node, and no function is charged for it.
+func compare(a, b *big.Rat) int {
+	if a.IsInt() && b.IsInt() {
+		return a.Num().Cmp(b.Num())
+	}
+	return a.Cmp(b)
 }
 
 func (c *compiler) combinations(s *jsonschema.Schema) (checks []check) {

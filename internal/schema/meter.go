@@ -2,9 +2,11 @@ package schema
 
 import (
 	"io"
+	"math/big"
 	"regexp"
 	"strings"
 
+	"muster/internal/exact"
 	"muster/wire"
 )
 
@@ -36,6 +38,10 @@ func Postponed() *wire.Error {
 type pass struct {
 	poll    func() *Violation // nil without a meter
 	stopped *Violation
+
+	// The latest number that was compared with a bound. Several bounds usually apply to it.
+	number exact.Number
+	parsed *big.Rat
 }
 
 func (p *pass) isStopped() bool {
