@@ -21,6 +21,7 @@ type Placement struct {
 type Observation struct {
 	Leads       bool   // the node leads the bucket, which has copies on other nodes
 	Healthy     bool   // the node serves the live version
+	CannotStart bool   // the node has failed to start a process for it
 	Claimed     bool   // a peer claims the function, and no other node is known to lead its bucket
 	PeerMissing bool   // a peer has just stopped answering, so streams may be electing leaders
 	Load        uint64 // requests and revisions since the previous pass
@@ -52,6 +53,8 @@ func (p *Placer) Place(o Observation) Placement {
 	p.addLoad(o.Load)
 
 	switch {
+	case o.Leads && o.CannotStart: // without its claim, the other nodes take over
+		o.Leads, p.deferFor = false, 1
 	case o.Leads:
 		p.deferFor = 0
 	case o.Claimed:

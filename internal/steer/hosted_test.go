@@ -42,3 +42,13 @@ func TestPlace(t *testing.T) {
 		}
 	}
 }
+
+func TestPlace_LeaderThatCannotStartAProcessStepsAside(t *testing.T) {
+	var p Placer
+	if got := p.Place(Observation{Leads: true, Healthy: true, CannotStart: true}); got.Claims || got.Attracts || !got.Defers {
+		t.Errorf("during the failure: %+v", got)
+	}
+	if got := p.Place(Observation{Leads: true, Healthy: true}); !got.Claims || got.Defers {
+		t.Errorf("after it: %+v", got)
+	}
+}

@@ -70,12 +70,12 @@ func TestFetches_OnTheSmallestMachine(t *testing.T) {
 		if err := fetch(t.Context(), healthy, 0); err != nil {
 			t.Error(err)
 		}
-		if err := fetch(t.Context(), dead, maxFetchWait); wire.AsError(err).Code != wire.Busy {
+		if err := fetch(t.Context(), dead, core.MaxFetchWait); wire.AsError(err).Code != wire.Busy {
 			t.Errorf("a fetch without a turn gives %v", err)
 		}
 
 		// These two wait for a second. One is then cancelled, and the other has its whole time.
-		time.Sleep(core.EffectTimeout - maxFetchWait - time.Second)
+		time.Sleep(core.EffectTimeout - core.MaxFetchWait - time.Second)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(3*time.Second, cancel)
 		go func() { _ = fetch(ctx, dead, 3*time.Second) }()

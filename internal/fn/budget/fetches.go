@@ -12,9 +12,6 @@ import (
 	"muster/wire"
 )
 
-// maxFetchWait ends a wait with a retryable error, so that the function's status shows its cause.
-const maxFetchWait = 5 * time.Second
-
 // Fetches limits the open fetches of all functions on a node.
 type Fetches struct {
 	mu    sync.Mutex
@@ -71,7 +68,7 @@ func (f *Fetches) await(ctx context.Context, route fair.Route) (waited time.Dura
 	select {
 	case <-turn:
 	case <-ctx.Done():
-	case <-time.After(maxFetchWait):
+	case <-time.After(core.MaxFetchWait):
 	}
 
 	f.mu.Lock()

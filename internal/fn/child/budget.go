@@ -105,11 +105,11 @@ func (b *Budget) plan() {
 	}
 
 	decision := fair.Plan(b.limits, b.observe(now), demands)
+	for _, owner := range decision.Start { // first, because an eviction drops its pool's next command
+		b.waiting[owner].grow(now)
+	}
 	for _, i := range decision.Stop {
 		b.evict(b.slots[i], now)
-	}
-	for _, owner := range decision.Start {
-		b.waiting[owner].grow(now)
 	}
 
 	b.schedule()

@@ -43,7 +43,7 @@ func (p *Pool) demand(now time.Time) (_ fair.Demand, wants bool) {
 func (p *Pool) prepare() {
 	cmd, err := p.config.Command()
 	if err != nil {
-		p.failGrowth(nil, cannotStart(err))
+		p.failGrowth(nil, p.startFailed(err))
 		return
 	}
 	compiles := p.config.Compiles != nil && p.config.Compiles(cmd)
@@ -91,11 +91,12 @@ func (p *Pool) grow(now time.Time) {
 func (p *Pool) boot(s *slot, cmd *exec.Cmd) *wire.Error {
 	proc, err := start(p.open, cmd, p.config)
 	if err != nil {
-		return cannotStart(err)
+		return p.startFailed(err)
 	}
 
 	p.budget.mu.Lock()
 	s.process = proc
+	p.failedAt = time.Time{}
 	p.budget.mu.Unlock()
 	go proc.watch(s.report)
 
@@ -114,7 +115,20 @@ func (p *Pool) boot(s *slot, cmd *exec.Cmd) *wire.Error {
 	return proc.describe()
 }
 
-func cannotStart(err error) *wire.Error {
+// CannotStart reports whether the pool has no process, and the node has failed to start one in the last minute.
+func (p *Pool) CannotStart() bool {
+	p.budget.mu.Lock()
+	defer p.budget.mu.Unlock()
+
+	return !p.hasReadyProcess() && time.Since(p.failedAt) < time.Minute
+}
+
+// startFailed records a failure that is the node's, and not the guest's.
+func (p *Pool) startFailed(err error) *wire.Error {
+	p.budget.mu.Lock()
+	defer p.budget.mu.Unlock()
+
+	p.failedAt = time.Now()
 	return wire.Errorf(wire.Busy, "cannot start a process for the function: %v", err)
 }
 

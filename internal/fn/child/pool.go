@@ -62,6 +62,7 @@ type Pool struct {
 	isGrowing  bool      // a command is being prepared, or a process is starting
 	notBefore  time.Time // of the next start
 	waitedAt   time.Time // when a request last needed another process
+	failedAt   time.Time // when the node last failed to start a process; zero after a success
 	unconfined string
 }
 
@@ -211,7 +212,7 @@ func (p *Pool) expire(now time.Time) {
 	switch {
 	case p.hasReadyProcess():
 		cause = "all processes of the function are busy"
-	case p.isGrowing, p.next != nil && p.next.compiles:
+	case p.isGrowing, p.next != nil && (p.next.compiles || now.Sub(p.next.since) < maxWait/4):
 		spared = 1
 		cause = "the function's process is still starting"
 	}

@@ -1,14 +1,17 @@
 package child
 
 import (
+	"errors"
 	"io"
 	"os/exec"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"muster/internal/fn/protocol"
+	"muster/internal/testing/tier"
 	"muster/wire"
 )
 
@@ -108,5 +111,29 @@ func TestMeter(t *testing.T) {
 		if got := samplesUntil(c.current, c.cpu); got != c.want {
 			t.Errorf("%s is stopped after %d samples, want %d", name, got, c.want)
 		}
+	}
+}
+
+func TestAFailedStartCountsUntilASlowOneSucceeds(t *testing.T) {
+	tier.Slow(t)
+
+	var hasModule atomic.Bool
+	p := New(Config{Log: func() io.Writer { return io.Discard }, Command: func() (*exec.Cmd, error) {
+		if !hasModule.Load() {
+			return nil, errors.New("no module")
+		}
+		time.Sleep(maxWait)
+		return exec.Command("sh", "-c", shellScript), nil
+	}})
+	defer p.Close()
+	request := protocol.Request{Type: protocol.TypeOp, Op: "reply"}
+
+	if _, err := p.Ask(request); err == nil || !p.CannotStart() {
+		t.Errorf("without the module: %v, CannotStart %t", err, p.CannotStart())
+	}
+
+	hasModule.Store(true)
+	if _, err := p.Ask(request); err != nil || p.CannotStart() {
+		t.Errorf("with the module: %v, CannotStart %t", err, p.CannotStart())
 	}
 }

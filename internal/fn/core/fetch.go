@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/net/http/httpguts"
 
@@ -19,6 +20,10 @@ import (
 
 // EffectFetch is the name of that effect. No user's name has an underscore.
 const EffectFetch = "http_fetch"
+
+// MaxFetchWait is how long a fetch may wait for its turn on the node, besides its own time limit. It then fails
+// with a retryable error, so that the function's status shows the cause.
+const MaxFetchWait = 5 * time.Second
 
 // Fetcher makes one attempt at a request that [Function.CheckFetch] accepts. id is the same in every attempt.
 type Fetcher func(ctx context.Context, id string, request wire.Fetch) (wire.FetchResponse, error)

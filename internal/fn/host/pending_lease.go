@@ -29,7 +29,7 @@ const (
 	// idleTerm is how long a term lasts without work. It saves occasional work the write of a lease.
 	idleTerm = 3 * time.Second
 	// handOverFor outlasts an attempt, and the write of its outcome.
-	handOverFor = core.EffectTimeout + 2*time.Second
+	handOverFor = core.MaxFetchWait + core.EffectTimeout + 2*time.Second
 )
 
 var errLeaseLost = errors.New("another replica has taken the lease")

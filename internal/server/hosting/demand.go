@@ -37,11 +37,13 @@ type demand struct {
 	placer  steer.Placer
 	counted uint64 // the replica's requests at the last pass
 
-	mu        sync.Mutex
-	replica   *host.Replica // nil while the instance is idle
+	// Delivering a request may wait for the check of its schema, so readers of these two take no lock.
+	replica atomic.Pointer[host.Replica] // nil while the instance is idle
+	failure atomic.Pointer[string]       // of the latest attempt to start
+
+	mu        sync.Mutex // keeps requests in order
 	held      []heldRequest
 	heldBytes int
-	failure   error // of the latest attempt to start
 }
 
 type heldRequest struct {
@@ -57,8 +59,8 @@ func (d *demand) noteWork() {
 func (d *demand) receive(r heldRequest) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.replica != nil {
-		d.replica.Service().Deliver(r.Msg, r.arrived)
+	if replica := d.running(); replica != nil {
+		replica.Service().Deliver(r.Msg, r.arrived)
 	} else if len(d.held) < maxHeld && d.heldBytes < maxHeldBytes {
 		d.held, d.heldBytes = append(d.held, r), d.heldBytes+len(r.Data)
 		d.noteWork()
@@ -69,7 +71,15 @@ func (d *demand) receive(r heldRequest) {
 func (d *demand) attach(r *host.Replica, failure error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.replica, d.failure = r, failure; r != nil {
+
+	var message *string
+	if failure != nil {
+		message = new(messageOf(failure))
+	}
+	d.failure.Store(message)
+	d.replica.Store(r)
+
+	if r != nil {
 		for _, request := range d.held {
 			r.Service().Deliver(request.Msg, request.arrived)
 		}
@@ -78,11 +88,7 @@ func (d *demand) attach(r *host.Replica, failure error) {
 }
 
 // running returns the replica, or nil while the instance is idle.
-func (d *demand) running() *host.Replica {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.replica
-}
+func (d *demand) running() *host.Replica { return d.replica.Load() }
 
 func (d *demand) hasHeld() bool {
 	d.mu.Lock()
@@ -91,26 +97,21 @@ func (d *demand) hasHeld() bool {
 }
 
 func (d *demand) problems() []string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.failure != nil {
-		return []string{"its replica does not start: " + messageOf(d.failure)}
-	} else if d.replica != nil {
-		return d.replica.Problems()
+	if failure := d.failure.Load(); failure != nil {
+		return []string{"its replica does not start: " + *failure}
+	}
+	if replica := d.running(); replica != nil {
+		return replica.Problems()
 	}
 	return nil
 }
 
 func (i *instance) takesRequests() bool {
-	i.demand.mu.Lock()
-	defer i.demand.mu.Unlock()
-	return i.demand.isSubscribed.Load() && i.demand.failure == nil
+	return i.demand.isSubscribed.Load() && i.demand.failure.Load() == nil
 }
 
 func (i *instance) state() string {
-	i.demand.mu.Lock()
-	defer i.demand.mu.Unlock()
-	if i.demand.replica == nil {
+	if i.demand.running() == nil {
 		return wire.NodeIdle
 	}
 	return wire.NodeServing

@@ -124,20 +124,29 @@ func (i *instance) run(ctx context.Context, isCandidate bool) {
 // load runs the module once, and returns its definition.
 func (i *instance) load(ctx context.Context, isCandidate bool) (*core.Function, error) {
 	defer context.AfterFunc(ctx, i.pool.Close)() // ends a compilation
+
 	// A starting node loads all its functions, and most of them get no request soon.
+	endTurn := func() {}
 	if !isCandidate {
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case i.host.loads <- struct{}{}:
-			defer func() { <-i.host.loads }()
+			endTurn = sync.OnceFunc(func() { <-i.host.loads })
+			defer endTurn()
 			defer i.pool.StopIdle()
 		}
 	}
+
 	i.step.Store(new("fetching the module"))
-	if _, err := i.host.fetchModule(ctx, i.version.SHA256, true); err != nil {
+	path, err := i.host.fetchModule(ctx, i.version.SHA256, true)
+	if err != nil {
 		return nil, err
 	}
+	if cmd, err := sandbox.Command(path, path+compiledSuffix); err == nil && sandbox.Compiles(cmd) {
+		endTurn() // the budget limits compilations, and scripts must not wait behind them
+	}
+
 	i.step.Store(new("compiling"))
 	def, err := core.FromMeteredGuest(i.pool.Ask, budget.Checks(i.name))
 	switch {

@@ -48,6 +48,7 @@ func (h *Host) fetchModule(ctx context.Context, digest string, verify bool) (pat
 // An idle instance starts no process, so it would otherwise look healthy until its next request.
 func (i *instance) checkModule() (problem string) {
 	if _, err := os.Stat(filepath.Join(i.host.Dir, i.version.SHA256)); err == nil {
+		i.fetchFailure.Store(nil)
 		return ""
 	}
 	if i.isFetching.CompareAndSwap(false, true) {

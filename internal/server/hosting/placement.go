@@ -36,6 +36,7 @@ func (i *instance) place(now, before activity, others peers) {
 	p := d.placer.Place(steer.Observation{
 		Leads:       bucket.leader == i.host.Name(),
 		Healthy:     i.isHealthy(),
+		CannotStart: i.pool.CannotStart(),
 		Claimed:     others.claim(i.name, bucket.leader),
 		PeerMissing: others.anyMissing(),
 		Load:        revisions + d.newRequests(),

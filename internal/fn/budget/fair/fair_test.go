@@ -313,3 +313,27 @@ func TestFetches_AFreedPlaceGoesToTheFunctionWithFewest(t *testing.T) {
 		t.Errorf("it goes to %v", got)
 	}
 }
+
+func TestFetches_ABurstBeginsBesideADeadOrigin(t *testing.T) {
+	f := NewFetches[int](256)
+	burst := func(origin string) (open int) {
+		for i := range 500 {
+			if f.Add(Route{Origin: origin}, i) {
+				open++
+			}
+		}
+		return open
+	}
+
+	burst("dead")
+	if open := burst("healthy"); open != 16 {
+		t.Errorf("%d fetches are open", open)
+	}
+
+	for i := range 20 {
+		burst(fmt.Sprint("dead", i))
+	}
+	if counted, _ := f.Usage(); counted != 192 {
+		t.Errorf("origins without an answer have %d fetches", counted)
+	}
+}

@@ -11,8 +11,8 @@ type Route struct{ Function, Origin string }
 // Fetches decides which fetches are open. T identifies a fetch.
 //
 // A route may always have one, which does not count. Any route may open more while less than half of
-// the limit is in use. Beyond that, a route needs one answer for each, so dead origins cannot take the
-// other half.
+// the limit is in use. Another quarter is for routes that have only a few. Beyond that, a route needs one
+// answer for each, so dead origins cannot take the rest.
 type Fetches[T comparable] struct {
 	limit   int
 	counted int
@@ -100,7 +100,15 @@ func (f *Fetches[T]) Finish(to Route, isAnswered bool) (opened []T) {
 }
 
 func (f *Fetches[T]) admits(r *route[T]) bool {
-	return r.open == 0 || f.counted < f.limit/2 || f.counted < f.limit && r.open <= r.answers
+	switch {
+	case r.open == 0:
+		return true
+	case r.open <= r.answers:
+		return f.counted < f.limit
+	case r.open < f.limit/16:
+		return f.counted < f.limit*3/4
+	}
+	return f.counted < f.limit/2
 }
 
 // next returns the route whose turn it is, or nil: that with the fewest open fetches, of the function
