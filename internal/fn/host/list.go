@@ -12,6 +12,9 @@ import (
 	"muster/wire"
 )
 
+// skipDeletedFor is how long list searches beyond a page whose keys have all been deleted.
+const skipDeletedFor = time.Second
+
 type listReply struct {
 	Records []listLine `json:"records"`
 	Next    string     `json:"next"`
@@ -33,13 +36,21 @@ func (h *host) list(ctx context.Context, r *spec.Request[wire.Page]) (any, error
 		return nil, err
 	}
 
-	after := wire.EscapeKey(r.Body.After)
+	began := time.Now()
+	page, err := h.listAfter(ctx, r.Body.After, limit)
+	for err == nil && len(page.Records) == 0 && page.Next != "" && time.Since(began) < skipDeletedFor {
+		page, err = h.listAfter(ctx, page.Next, limit)
+	}
+	return page, err
+}
+
+func (h *host) listAfter(ctx context.Context, key string, limit int) (page listReply, err error) {
+	after := wire.EscapeKey(key)
 	keys, err := h.index.keysFrom(ctx, after, limit+1)
 	if err != nil {
-		return nil, err
+		return page, err
 	}
 
-	var page listReply
 	keys, page.Next = spec.CutPage(keys, after, limit)
 	page.Next = core.KeyOf(page.Next)
 	page.Records, err = parallel.Map(ctx, keys, func(ctx context.Context, key string) (listLine, error) {
