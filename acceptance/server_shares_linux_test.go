@@ -93,7 +93,7 @@ func checkCallersKeepToTheirShare(t *testing.T, nodes int) {
 	check(err)
 	waitCounted(t, admin, "stuck", int(info.State.Msgs))
 	natstest.Eventually(t, clusterLimit, "status shows the loss", func() bool {
-		return strings.Contains(string(mustRequest(t, admin, "muster.registry.status.stuck", "").raw), "awaited no acknowledgement were lost at")
+		return strings.Contains(string(mustRequest(t, admin, "muster.registry.status.stuck", "").raw), "awaited no acknowledgement may have been lost at")
 	})
 }
 

@@ -53,8 +53,9 @@ func (r *registry) growSource(ctx context.Context, function string) error {
 	if err != nil {
 		return err
 	}
+	err = r.recordIfFull(ctx, function, plan) // the stream may be empty again before the lock is free
 	if plan.limit <= plan.usage.Limit {
-		return r.recordIfFull(ctx, function, plan)
+		return err
 	}
 
 	return r.withResizeLock(ctx, func(ctx context.Context) error {
@@ -141,6 +142,6 @@ func (r *registry) lossProblems(ctx context.Context, function string) (problems 
 	}
 
 	add(custom.LostMessages, "messages on its subjects may have been lost")
-	add(custom.LostTriggers, "triggers whose publisher awaited no acknowledgement were lost")
+	add(custom.LostTriggers, "triggers whose publisher awaited no acknowledgement may have been lost")
 	return problems
 }

@@ -93,5 +93,5 @@ func (r *registry) sourceProblems(ctx context.Context, function string) []string
 		return nil
 	}
 	return []string{fmt.Sprintf("%d waiting messages fill %d%% of their stream, which refuses new ones at its limit; "+
-		"run the function, or raise the limit: nats stream edit %s --max-bytes SIZE", info.State.Msgs, int(100*q.Share()), name)}
+		"run the function, or raise the quota: %s", info.State.Msgs, int(100*q.Share()), custom.QuotaCommand(function))}
 }

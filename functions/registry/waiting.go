@@ -2,7 +2,6 @@ package registry
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"time"
 
@@ -114,10 +113,7 @@ func (r *registry) waitingOf(ctx context.Context, function string) ([]wire.Waiti
 
 	isRunning := p.isDeployed || len(p.replicas) > 0
 	s := r.backlogOf(function).Survey(ctx, isRunning && !hasOldReplica(p.replicas))
-	if len(s.Failures) > 0 {
-		return nil, errors.New(s.Failures[0])
-	}
-	return s.Waiting, nil
+	return s.Waiting, ctx.Err() // status shows the failures, which must not hide the work of other functions
 }
 
 // presence is what the registry's records say about a function, without asking the nodes.

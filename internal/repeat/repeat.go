@@ -23,8 +23,8 @@ import (
 const (
 	// clockSkew is how far a writer's clock may be ahead of that of the stream's leader.
 	clockSkew = 500 * time.Millisecond
-	// searchTime limits one search for a first copy, so that a page ends before its caller gives up.
-	searchTime = 2 * time.Second
+	// SearchTime limits one search for a first copy, so that a page ends before its caller gives up.
+	SearchTime = 2 * time.Second
 	// maxFirstDelay is how long after its write a stream may have stored its oldest event. Events that
 	// are older still have been restored or refilled, so their time does not lead to their position.
 	maxFirstDelay = time.Minute
@@ -116,7 +116,7 @@ func (d *Detector) firstCopy(ctx context.Context, event Event, written time.Time
 	d.searches[subject] = s
 
 	request := getRequest{Subject: subject, From: s.from}
-	for began := time.Now(); time.Since(began) < searchTime; {
+	for began := time.Now(); time.Since(began) < SearchTime; {
 		e, err := d.get(ctx, request)
 		if err != nil || e.Sequence == 0 {
 			return 0, err

@@ -65,6 +65,7 @@ func (b Backlog) Survey(ctx context.Context, countsTimers bool) (s Survey) {
 	p, err = b.messages(ctx, moved)
 	add("messages", p, err)
 	p, err = b.outbox(ctx, moved)
+	p.isRunning = countsTimers // it also feeds other queues, and such a replica reports a relay that fails
 	add("outbox", p, err)
 
 	if countsTimers {

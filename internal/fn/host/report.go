@@ -110,7 +110,7 @@ func (r *reporter) run(ctx context.Context, onReady func()) {
 				failing = append(failing, c.Name+": "+c.Detail)
 			}
 		}
-		r.send(ctx, custom.Report{Problems: append(failing, r.problems.list(time.Now())...), Unready: failing != nil})
+		r.send(ctx, custom.Report{Problems: slices.Concat(failing, r.problems.list(time.Now()), r.sources.losses()), Unready: failing != nil})
 		pause := custom.ReportInterval
 		switch unready := time.Since(unreadySince); {
 		case ctx.Err() != nil:

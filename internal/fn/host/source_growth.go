@@ -2,6 +2,8 @@ package host
 
 import (
 	"context"
+	"fmt"
+	"math"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -36,7 +38,7 @@ func (s *sources) keepRoom(ctx context.Context) {
 			}
 
 			isDue := usage.Limit != askedWith || time.Since(askedAt) >= sourceGrowRetry
-			if isDue && usage.Wanted(reserve.Usage{}) > usage.Limit {
+			if isDue && usage.Wanted(reserve.Usage{Quota: math.MaxInt64}) > usage.Limit { // the registry knows the quota
 				_ = s.requestRoom(ctx) // status shows a stream that stays too small
 				askedAt, askedWith = time.Now(), usage.Limit
 			}
@@ -56,8 +58,17 @@ func (s *sources) reportIfFull(ctx context.Context, info *jetstream.StreamInfo) 
 	s.reportedFull = time.Now()
 	s.log.Warn("the stream of the function's subjects is full, and refuses messages", "stream", s.stream, "limit", usage.Limit)
 	if err := s.requestRoom(ctx); err != nil {
-		s.log.Warn("status will not show that the stream was full", "cause", err)
+		s.unrecordedFull.Store(new(s.now()))
 	}
+}
+
+// losses describes a recent time at which the stream was full, if the registry has not recorded it.
+func (s *sources) losses() []string {
+	at := s.unrecordedFull.Load()
+	if at == nil || s.now().Sub(*at) > custom.LossLifetime {
+		return nil
+	}
+	return []string{fmt.Sprintf("messages on its subjects may have been lost at %s: stream %s was full", at.UTC().Format(time.RFC3339), s.stream)}
 }
 
 func (s *sources) requestRoom(ctx context.Context) error {

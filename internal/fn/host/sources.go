@@ -60,6 +60,8 @@ type sources struct {
 	movedAt      time.Time            // when a message last left the stream
 	hasMessages  chan struct{}        // wakes keepRoom
 	reportedFull time.Time
+
+	unrecordedFull atomic.Pointer[time.Time] // see [sources.losses]
 }
 
 func newSources(h *host) *sources {

@@ -60,7 +60,7 @@ type Door struct {
 	isClosed bool
 	lanes    map[string]*lane // by queue; each has a goroutine
 	bytes    int              // of all lanes
-	rounds   map[string]chan<- error
+	rounds   map[string]*round
 	broken   recent // the values of [share.HeaderRound] of refused triggers
 	lost     recent // the functions whose loss is recorded
 }
@@ -83,7 +83,7 @@ func Open(account *server.Account, nc *nats.Conn, log *slog.Logger) (*Door, erro
 	d := &Door{
 		account: account, nc: nc, log: log, meter: share.NewMeter(nc, custom.IsQueue),
 		entrance: entrancePrefix + nuid.Next() + ".", inbox: nc.NewInbox() + ".",
-		lanes: map[string]*lane{}, rounds: map[string]chan<- error{},
+		lanes: map[string]*lane{}, rounds: map[string]*round{},
 	}
 	d.running, d.stop = context.WithCancel(context.Background())
 	if err := d.install(); err != nil {

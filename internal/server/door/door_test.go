@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/custom"
 	"muster/internal/fn/share"
 	"muster/runtime/natstest"
 	"muster/wire"
@@ -116,5 +117,27 @@ func TestDoor_OddSubjectsAndAMissingStream(t *testing.T) {
 		if err := f.publish("f", 1, ""); !errors.Is(err, nats.ErrNoResponders) {
 			t.Errorf("without the stream: %v", err)
 		}
+	})
+}
+
+func TestDoor_RecordsAPlainTriggerThatTheStreamNeverAnswers(t *testing.T) {
+	withDoor(t, func(t *testing.T, f fixture) {
+		_, err := f.js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: custom.Bucket("f")})
+		must(t, err)
+		config := f.stream.CachedInfo().Config
+		config.NoAck = true
+		_, err = f.js.UpdateStream(t.Context(), config)
+		must(t, err)
+
+		must(t, f.js.Conn().Publish(wire.TriggerSubject("f", "op", "k"), nil))
+		time.Sleep(2 * outagePatience)
+
+		// The registry's bucket has been unavailable too.
+		registry, err := f.js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: wire.BucketFunctions, LimitMarkerTTL: time.Minute})
+		must(t, err)
+		natstest.Eventually(t, time.Minute, "the loss is recorded", func() bool {
+			_, err := registry.Get(t.Context(), custom.LostTriggers.Key("f"))
+			return err == nil
+		})
 	})
 }

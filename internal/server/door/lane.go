@@ -3,6 +3,7 @@ package door
 import (
 	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -44,6 +45,13 @@ type lane struct {
 	waiting  []trigger
 	bytes    int
 	isSilent bool // the stream has answered nothing of the last round
+}
+
+// round is a set of triggers that were passed on together.
+type round struct {
+	queue     string
+	answers   chan struct{}
+	unwatched atomic.Int64 // those without an acknowledgement whose publisher awaits none
 }
 
 // drain runs until the lane is empty.
@@ -111,15 +119,10 @@ func (d *Door) unbroken(batch []trigger) (msgs []*nats.Msg) {
 // forward publishes triggers to the stream, waits for their acknowledgements, and reports whether any
 // came. Each reply subject ends in that of the publisher, so a late acknowledgement needs no state.
 func (d *Door) forward(queue string, triggers []trigger) (isAnswered bool) {
-	id, unseen := nuid.Next(), make(chan error, len(triggers))
+	id, r := nuid.Next(), &round{queue: queue, answers: make(chan struct{}, len(triggers))}
 	d.mu.Lock()
-	d.rounds[id] = unseen
+	d.rounds[id] = r
 	d.mu.Unlock()
-	defer func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		delete(d.rounds, id)
-	}()
 
 	sent := 0
 	for _, t := range triggers {
@@ -132,39 +135,60 @@ func (d *Door) forward(queue string, triggers []trigger) (isAnswered bool) {
 			continue
 		}
 		sent++
+		if t.reply == "" {
+			r.unwatched.Add(1)
+		}
 	}
 
 	timeout := time.NewTimer(ackTimeout)
 	defer timeout.Stop()
 	for answered := range sent {
 		select {
-		case err := <-unseen:
-			if err != nil {
-				d.noteLoss(queue, server.AsUnavailable("stream "+wire.StreamTriggers, err))
-			}
+		case <-r.answers:
 			timeout.Reset(ackTimeout)
 		case <-timeout.C:
+			time.AfterFunc(outagePatience, func() { d.endRound(id, r) })
 			return answered > 0
 		}
 	}
+
+	d.endRound(id, r)
 	return true
 }
 
-// acknowledge returns the stream's reply to the publisher. It sends the round one value: the stream's
-// error if no publisher sees it, and otherwise nil.
+// endRound stops waiting for acknowledgements, and records the loss of triggers that no publisher will repeat.
+func (d *Door) endRound(id string, r *round) {
+	d.mu.Lock()
+	delete(d.rounds, id)
+	d.mu.Unlock()
+
+	if r.unwatched.Load() > 0 {
+		d.noteLoss(r.queue, errSilent)
+	}
+}
+
+// acknowledge returns the stream's reply to the publisher, and counts it for its round.
 func (d *Door) acknowledge(reply *nats.Msg) {
 	id, publisher, _ := strings.Cut(strings.TrimPrefix(reply.Subject, d.inbox), ".")
-	var unseen error
-	if publisher == "" {
-		_, unseen = server.DecodeAck(reply)
-	} else {
+	if publisher != "" {
 		d.reply(&nats.Msg{Subject: publisher, Header: reply.Header, Data: reply.Data})
 	}
 
 	d.mu.Lock()
-	defer d.mu.Unlock()
+	r := d.rounds[id]
+	d.mu.Unlock()
+	if r == nil {
+		return
+	}
+
+	if publisher == "" {
+		r.unwatched.Add(-1)
+		if _, err := server.DecodeAck(reply); err != nil {
+			d.noteLoss(r.queue, server.AsUnavailable("stream "+wire.StreamTriggers, err))
+		}
+	}
 	select {
-	case d.rounds[id] <- unseen:
+	case r.answers <- struct{}{}:
 	default:
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"muster/internal/ctxtime"
 	"muster/internal/custom"
 	"muster/internal/fn/share"
 	"muster/wire"
@@ -15,8 +16,9 @@ import (
 // This file tells a publisher that its trigger is refused, or else tells the function's status.
 
 const (
-	recordTimeout = 5 * time.Second
-	maxRecent     = 4096
+	recordTimeout  = 5 * time.Second
+	recordPatience = time.Minute
+	maxRecent      = 4096
 )
 
 func (d *Door) refuse(queue string, t trigger, e *wire.Error) {
@@ -53,7 +55,12 @@ func (d *Door) noteLoss(queue string, cause *wire.Error) {
 		return
 	}
 	d.tasks.Go(func() {
-		if err := d.recordLoss(function, cause.Message); err != nil {
+		// The outage that has caused the loss usually keeps it from being recorded too.
+		err := d.recordLoss(function, cause.Message)
+		for began := time.Now(); err != nil && time.Since(began) < recordPatience && ctxtime.Sleep(d.running, time.Second); {
+			err = d.recordLoss(function, cause.Message)
+		}
+		if err != nil {
 			d.log.Warn("status will not show the refused triggers", "function", function, "cause", err)
 		}
 	})
