@@ -2,6 +2,7 @@ package store
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"muster/runtime/backoff"
@@ -14,8 +15,9 @@ const maxGroup = 400
 // keyQueue holds the waiters of one key. They are committed in groups, one compare-and-set write per
 // group and one group at a time. The queue exists only while it has work.
 type keyQueue[D any] struct {
-	mu      sync.Mutex
-	waiting []*waiter[D]
+	mu       sync.Mutex
+	waiting  []*waiter[D]
+	arrivals atomic.Uint64 // counts the waiters
 
 	// The fields below need no lock, because only one group is committed at a time.
 	slice            timeSlice[D]
@@ -34,7 +36,7 @@ func (s *Store[D]) enqueue(key string, w *waiter[D]) {
 	}
 	q.mu.Lock()
 	s.mu.Unlock()
-	w.slice = &q.slice
+	w.queue, w.number = q, q.arrivals.Add(1)
 	q.waiting = append(q.waiting, w)
 	q.mu.Unlock()
 	if !running {
@@ -61,7 +63,8 @@ func (s *Store[D]) commitNext(key string, q *keyQueue[D]) {
 }
 
 // finishCopies gives the results of a group to the copies of its requests that have arrived meanwhile. Callers
-// send copies when the disk is slow, and each would conflict and fail a whole batch.
+// send copies when the disk is slow, and each would conflict and fail a whole batch. A copy that has arrived after
+// the reply takes the usual path, because its caller may have purged the document in between.
 func (q *keyQueue[D]) finishCopies(group []*waiter[D]) {
 	q.mu.Lock()
 	waiting := q.waiting // only the committing goroutine removes or moves waiters
@@ -81,7 +84,8 @@ func (q *keyQueue[D]) finishCopies(group []*waiter[D]) {
 	}
 
 	for _, w := range waiting {
-		if first := stored[w.origin.MemoKey]; first != nil && first.origin.Digest == w.origin.Digest {
+		first := stored[w.origin.MemoKey]
+		if first != nil && first.origin.Digest == w.origin.Digest && w.number <= first.lastConcurrent {
 			w.finish(first.result, nil)
 		}
 	}

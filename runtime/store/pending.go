@@ -92,13 +92,13 @@ func (p pendingWrite[D]) newestDependency() uint64 {
 // same request id, only the first is applied. A later one is marked as a duplicate, or rejected if
 // its body differs. applied is the part of the group that fitted its time slice.
 func (s *Store[D]) applyChanges(base *cachedDoc[D], group []*waiter[D]) (doc D, applied []*waiter[D], changed bool) {
-	mayCut := s.codec.Isolated && len(group) > 1 && group[0].slice.begin()
+	mayCut := s.codec.Isolated && len(group) > 1 && group[0].queue.slice.begin()
 	doc = s.codec.Clone(base.doc)
 	changedAt := base.changed
 	var byRequest map[string]*waiter[D] // first waiter for each idempotency key
 	for i, w := range group {
-		if mayCut && i > 0 && time.Since(w.slice.began) > groupTime {
-			w.slice.cut(group[i:])
+		if mayCut && i > 0 && time.Since(w.queue.slice.began) > groupTime {
+			w.queue.slice.cut(group[i:])
 			return doc, group[:i], changed
 		}
 

@@ -46,8 +46,10 @@ type waiter[D any] struct {
 	rejection   error      // why the change was rejected in the current attempt; usually the error from change or decide
 	duplicateOf *waiter[D] // earlier waiter in the group with the same request id and body
 
-	rejectedAt uint64        // revision of an idempotency record with a rejection, which this request may replace
-	slice      *timeSlice[D] // of its key's queue
+	rejectedAt     uint64 // revision of an idempotency record with a rejection, which this request may replace
+	queue          *keyQueue[D]
+	number         uint64 // in the order of arrival
+	lastConcurrent uint64 // the number of the last waiter that arrived before this one had its outcome
 
 	panicErr error // set if the change panicked; it is then not called again
 }
@@ -101,6 +103,7 @@ func (w *waiter[D]) needsOutcomeLookup() bool { return w.rejection != nil && w.o
 // finish records the outcome and delivers it to the caller, if the caller is still waiting.
 func (w *waiter[D]) finish(r Result[D], err error) {
 	w.result, w.err, w.hasOutcome = r, err, true
+	w.lastConcurrent = w.queue.arrivals.Load()
 	if w.stage.Swap(stageFinished) != stageFinished {
 		w.stop()
 		if r.Changed || err != nil && wire.AsError(err).Details["outcome"] == wire.Unknown {
