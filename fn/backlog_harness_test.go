@@ -45,6 +45,7 @@ const (
 	healthyOrigin = "http://healthy.test"
 	slowOrigin    = "http://slow.test"
 	silentOrigin  = "http://silent.test"
+	largeOrigin   = "http://large.test"
 	failingOrigin = "http://failing.test"
 )
 
@@ -65,7 +66,7 @@ func newWorker(name string, sends ...string) *worker {
 	w := &worker{Function: fn.New[tally](name, "key"), fetches: map[string]int{}}
 	f := w.Function
 	f.Sends(sends...)
-	f.Origins(healthyOrigin, slowOrigin, silentOrigin, failingOrigin)
+	f.Origins(healthyOrigin, slowOrigin, silentOrigin, largeOrigin, failingOrigin)
 	core.Of(f).Fetcher = w.answer
 
 	fn.Change(f, "send", "send", func(c *fn.Call, _ *tally, in burst) (none, error) {
@@ -128,6 +129,8 @@ func (w *worker) answer(ctx context.Context, id string, request wire.Fetch) (wir
 		return wire.FetchResponse{}, ctx.Err()
 	case request.URL == slowOrigin:
 		time.Sleep(15 * time.Second)
+	case request.URL == largeOrigin:
+		return wire.FetchResponse{Status: 200, Body: strings.Repeat("x", 50_000)}, nil
 	case request.URL == failingOrigin && !w.isRepaired.Load():
 		return wire.FetchResponse{Status: 503}, nil
 	}

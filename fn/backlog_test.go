@@ -237,6 +237,31 @@ func TestResultThatItsOpCannotApplyIsNotFetchedAgain(t *testing.T) {
 	})
 }
 
+func TestStoredResultsLeaveSpaceForTheirOps(t *testing.T) {
+	tier.Slow(t)
+	inWorld(t, func(t *testing.T, w *world) {
+		f := newWorker("work")
+		fn.Private(f.Function, "forward", func(c *fn.Call, _ *tally, in wire.FetchResponse) error {
+			if f.isBlocked.Load() {
+				return errNotYet
+			}
+			c.Send("work.count", numbered{Pad: in.Body + in.Body}, "sum")
+			return nil
+		})
+		f.isBlocked.Store(true)
+		w.startWorkerWithQuota(f, 4<<20)
+
+		w.queue("work.fetch.k", burst{N: 100, Op: "forward", To: largeOrigin})
+		time.Sleep(5 * time.Second)
+
+		f.isBlocked.Store(false)
+		w.awaitCount("work", "sum", 100, time.Minute)
+		if _, attempts := f.attempts(); attempts != 100 {
+			t.Errorf("%d attempts", attempts)
+		}
+	})
+}
+
 func TestReplicaThatStopsKeepsItsFetchesAndHandsOverTheRest(t *testing.T) {
 	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {

@@ -36,6 +36,20 @@ type Demand struct {
 	Depth   int  // 0 for work from outside; otherwise the number of steps that have led to it
 }
 
+// Outcome returns the demand of replacing a call's pending key with its outcome; the sizes are those of their
+// values. Large outcomes must leave space to the ops that apply them. One that can wait in memory therefore gets
+// no more than a request, and its wait holds back further calls.
+func Outcome(callSize, size int, canWait bool) Demand {
+	d := Demand{Amount: Amount{Bytes: int64(size)}}
+	switch added := Load(size) - Load(callSize); {
+	case added <= minLoad && !canWait, added <= 0: // a dead letter is a little larger than its call
+		d.Grows, d.Depth = size > callSize, 1
+	case canWait:
+		d.Load = added
+	}
+	return d
+}
+
 // Percent returns how much of the bucket's limit the change may fill.
 func (d Demand) Percent() int64 {
 	switch {

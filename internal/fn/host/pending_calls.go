@@ -25,8 +25,9 @@ const holdOutcomeFor = 2 * time.Second
 // heldOutcome is an outcome that is not stored. The write of its op's change finishes the call's pending key,
 // so a step of a chain costs one write.
 type heldOutcome struct {
-	work atomic.Pointer[pending.Work] // nil once it is being stored instead
-	done chan struct{}
+	work   atomic.Pointer[pending.Work] // nil once it is being stored instead
+	done   chan struct{}
+	failed chan struct{} // its op needs a retry
 }
 
 // callTurn makes one attempt at one call.
@@ -86,6 +87,7 @@ func (t *term) deliver(ctx context.Context, l loaded, next *core.Message) {
 		select {
 		case <-applied:
 			return
+		case <-held.failed:
 		case <-t.ended:
 		case <-time.After(holdOutcomeFor):
 		}
@@ -132,7 +134,7 @@ func (t *term) offer(l loaded, next *core.Message) *heldOutcome {
 		return nil
 	}
 
-	held := &heldOutcome{done: make(chan struct{})}
+	held := &heldOutcome{done: make(chan struct{}), failed: make(chan struct{}, 1)}
 	held.work.Store(&w)
 	route, lane := w.Route(t.def.Name)
 	t.runnerFor(route).Add(lane, &lanes.Item[*entry]{Value: &entry{Item: l.Item, outcome: held}}, time.Time{})
@@ -151,7 +153,8 @@ func (t *term) storeSequel(ctx context.Context, l loaded, next *core.Message, he
 
 	room := &spaceClaim{space: t.space}
 	defer func() { room.end(err == nil) }()
-	d := reserve.Demand{Amount: reserve.Amount{Bytes: int64(len(entry.Value))}, Grows: len(entry.Value) > l.Size, Depth: 1}
+	canWait := held != nil && held.work.Load() != nil && !t.hasEnded()
+	d := reserve.Outcome(l.Size, len(entry.Value), canWait)
 	for room.add(d, 0) != nil {
 		if err := t.space.awaitQueued(ctx, d); err != nil {
 			return err

@@ -70,6 +70,10 @@ func (t *term) stepsAside(ctx context.Context, l loaded, err error) bool {
 		t.stall(ctx, l.entry, err)
 		return false
 	}
+
+	if l.outcome != nil {
+		signal(l.outcome.failed)
+	}
 	return true
 }
 
@@ -100,14 +104,10 @@ func (t *term) taskOf(l loaded) (_ task, endSpan func(error)) {
 	}
 
 	settle := func(reply []byte, err error) ([]store.Entry, error) {
-		next := &l.Message // an outcome that is only in memory is stored for its retry
-		switch {
-		case !t.mayRetry(l.Work, err):
-			next = t.sequel(l.Work, reply, err)
-		case l.outcome == nil:
+		if t.mayRetry(l.Work, err) {
 			return nil, err
 		}
-		entry, err := l.replacedBy(next)
+		entry, err := l.replacedBy(t.sequel(l.Work, reply, err))
 		return []store.Entry{entry}, err
 	}
 	return task{stored: l.stored(), load: reserve.Load(l.Size), origin: origin, op: op, in: in, body: r.Body, refusal: refusal, settle: settle}, endSpan
