@@ -118,14 +118,20 @@ func (r *registry) events(ctx context.Context, req *runtime.Request[custom.Event
 }
 
 // isRepeat looks for an earlier copy of an event. Unlike [skipSeen], it relies on no clock: a reaction that got
-// the event twice would make its sends twice. The search ends in time for the reply, or the reaction would stall.
+// the event twice would make its sends twice. A long search ends in time for the reply, or the reaction would stall.
 func (r *registry) isRepeat(ctx context.Context, bucket spec.BucketSpec, m wire.Revision) (bool, error) {
+	const minSearched = 16 // events of the key, so that one slow read does not end the search
+
 	write, began := repeat.WriteOf(m.Header), time.Now()
 	if write.ID == "" {
 		return false, nil
 	}
 
-	for earlier, n := m, 0; n < store.KeptRevisions && earlier.Revision != 0 && time.Since(began) < repeat.SearchTime; n++ {
+	for earlier, n := m, 0; n < store.KeptRevisions && earlier.Revision != 0; n++ {
+		if n >= minSearched && time.Since(began) > repeat.SearchTime {
+			break
+		}
+
 		var err error
 		earlier, err = store.LastBefore(ctx, eventLog{registry: r, bucket: bucket}, m.Key, earlier.Revision)
 		if err != nil || repeat.WriteOf(earlier.Header) == write {

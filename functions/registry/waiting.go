@@ -36,8 +36,9 @@ type surveyCache struct {
 }
 
 type survey struct {
-	waiting []wire.WaitingWork
-	at      time.Time
+	waiting    []wire.WaitingWork
+	byFunction map[string][]wire.WaitingWork
+	at         time.Time
 }
 
 func (r *registry) waitingGauges() []spec.Gauge {
@@ -94,8 +95,9 @@ func (r *registry) surveyAll(ctx context.Context) error {
 		return err
 	}
 
-	s := &survey{at: time.Now()}
-	for _, waiting := range each {
+	s := &survey{byFunction: map[string][]wire.WaitingWork{}, at: time.Now()}
+	for i, waiting := range each {
+		s.byFunction[names[i]] = waiting
 		s.waiting = append(s.waiting, waiting...)
 	}
 	r.surveys.latest.Store(s)
@@ -113,7 +115,12 @@ func (r *registry) waitingOf(ctx context.Context, function string) ([]wire.Waiti
 
 	isRunning := p.isDeployed || len(p.replicas) > 0
 	s := r.backlogOf(function).Survey(ctx, isRunning && !hasOldReplica(p.replicas))
-	return s.Waiting, ctx.Err() // status shows the failures, which must not hide the work of other functions
+
+	// A failure, which status shows, must neither look like "no work" nor hide the work of other functions.
+	if earlier := r.surveys.latest.Load(); len(s.Failures) > 0 && earlier != nil && len(earlier.byFunction[function]) > len(s.Waiting) {
+		return earlier.byFunction[function], ctx.Err()
+	}
+	return s.Waiting, ctx.Err()
 }
 
 // presence is what the registry's records say about a function, without asking the nodes.
