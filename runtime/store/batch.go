@@ -76,9 +76,8 @@ func (b *batcher) submit(sub *submission) {
 	for _, e := range sub.entries {
 		w.Bytes += len(e.Value)
 	}
-	log, ok := b.log.(replicatedLog)
 	b.mu.Lock()
-	b.queue.Replicated = ok && log.Replicated()
+	b.queue.Replicated = b.isReplicated()
 	if b.queue.Add(w) && sub.owner != nil {
 		sub.owner.throttled()
 	}
@@ -92,6 +91,11 @@ func (b *batcher) submit(sub *submission) {
 			b.dispatch()
 		}()
 	}
+}
+
+func (b *batcher) isReplicated() bool {
+	log, ok := b.log.(replicatedLog)
+	return ok && log.Replicated()
 }
 
 // addReads counts a read that begins (1) or ends (-1), and whose document is about to be written.
@@ -188,19 +192,21 @@ func (b *batcher) send(f flight) {
 var droppedSubmission = &submission{}
 
 // finish handles the reply to f, of which subs were sent. last is the revision of the last entry. If
-// a batch was rejected with a conflict or a permanent error, finish resends its parts, so that only
-// the offending submissions fail.
+// a batch was rejected with a conflict or a permanent error, only the
+// offending submissions fail.
 func (b *batcher) finish(f flight, subs []*submission, last uint64, err error) {
 	outcome := outcomeOf(err)
-	b.mu.Lock()
-	if len(subs) > 1 && (outcome == pacer.Conflict || isFinal(err)) {
-		parts := b.queue.Split(f, time.Now())
-		b.mu.Unlock()
-		for _, part := range parts {
-			b.send(part)
-		}
+	switch {
+	case len(subs) <= 1:
+	case outcome == pacer.Conflict && !b.isReplicated():
+		go b.removeConflicts(f)
+		return
+	case outcome == pacer.Conflict || isFinal(err):
+		b.split(f)
 		return
 	}
+
+	b.mu.Lock()
 	b.queue.Done(f, outcome, time.Now())
 	b.mu.Unlock()
 	if len(subs) > 1 { // so that the callbacks do not delay the next batch

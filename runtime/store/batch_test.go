@@ -147,6 +147,34 @@ func TestBatch_WritesToDifferentKeysAreIndependent(t *testing.T) {
 	})
 }
 
+// JetStream redelivers triggers that were applied if it falls behind with their acknowledgements.
+func TestBatch_RepeatedRequestsDoNotStallASlowServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := newSlowLog(70*time.Millisecond, false)
+		s := New(log, textCodec, Config{})
+		requestAll := func(keys int) {
+			var callers sync.WaitGroup
+			for i := range keys {
+				callers.Go(func() {
+					key := "k" + strconv.Itoa(i)
+					r, err := s.Update(t.Context(), key, Origin{MemoKey: "_req." + key}, appendOne)
+					if err != nil || *r.Doc != "1" {
+						t.Errorf("%s: %+v, %v", key, r, err)
+					}
+				})
+			}
+			callers.Wait()
+		}
+
+		requestAll(150)
+		log.writes.Store(0)
+		requestAll(200)
+		if n := log.writes.Load(); n > 30 {
+			t.Errorf("150 repeats and 50 new requests took %d batches", n)
+		}
+	})
+}
+
 // unacknowledgedLog is a bucket that neither stores nor acknowledges writes.
 type unacknowledgedLog struct{ *Memory }
 

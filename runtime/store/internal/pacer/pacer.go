@@ -236,6 +236,13 @@ func (q *Queue[T]) Split(f Flight[T], now time.Time) (parts []Flight[T]) {
 	return parts
 }
 
+// Resend returns the flight that replaces a rejected batch, whose conflicts the caller has removed. The server
+// has proved to be available by then.
+func (q *Queue[T]) Resend(f Flight[T], now time.Time) Flight[T] {
+	f.sent, q.lastStored = now, now
+	return f
+}
+
 // batchLength returns how many of writes fit in one batch. The first always does.
 func batchLength[T any](writes []Write[T]) int {
 	entries, bytes := 0, 0
