@@ -35,10 +35,11 @@ const (
 // millisecond or a second.
 type window struct {
 	Limits
-	running  []*slot // oldest first
-	size     float64
-	unloaded time.Duration // what a small turn takes beside few others
-	lastEnd  time.Time
+	running   []*slot // oldest first
+	size      float64
+	unloaded  time.Duration // what a small turn takes beside few others
+	lastEnd   time.Time
+	hasShrunk bool // since it was last idle
 }
 
 // slot is a running turn.
@@ -49,7 +50,7 @@ type slot struct {
 
 func (w *window) hasRoom(now time.Time) bool {
 	if len(w.running) == 0 && now.Sub(w.lastEnd) > forgetAfter {
-		w.size = firstTurns
+		w.size, w.hasShrunk = firstTurns, false
 	}
 	return len(w.running) < w.Turns && !now.Before(w.opensAt())
 }
@@ -90,10 +91,14 @@ func (w *window) end(s *slot, r Result, now time.Time) (batch int) {
 	switch {
 	case took > allowed || finished == 0:
 		w.size = max(w.size-0.5, minTurns)
+		w.hasShrunk = true
 	case 2*load > int(w.size):
 		w.size++
-		if r.Handlers > 0 { // on a slow disk, doubling would take seconds to fill the batches
+		switch { // on a slow disk, doubling would take seconds to fill the batches
+		case r.Handlers > 0:
 			w.size = max(w.size, float64(batchTime/2/r.Handlers))
+		case !w.hasShrunk: // at worst, the turn has waited for the handlers of all earlier ones
+			w.size = max(w.size, float64(s.load)*min(float64(allowed)/float64(took), 8))
 		}
 		w.size = min(w.size, float64(w.Turns))
 	}
