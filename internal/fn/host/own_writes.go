@@ -12,8 +12,8 @@ import (
 	"muster/wire"
 )
 
-// observedBucket is the bucket as this replica writes to it. It tells the key index and the scheduler of each
-// write, because reading one back would cost as much as making it.
+// observedBucket is the bucket as this replica writes to it. It tells the key index, the timers and the scheduler
+// of each write, because reading one back would cost as much as making it.
 type observedBucket struct {
 	*bucketLog
 	host *host
@@ -46,6 +46,10 @@ func (b observedBucket) Send(e store.Entry, done func(uint64, error)) {
 func (b observedBucket) stored(entries []store.Entry, last, epoch uint64) {
 	for i, e := range entries {
 		b.host.index.own.note(e, last-uint64(len(entries)-1-i), epoch)
+	}
+
+	if epoch == b.Epoch() {
+		b.host.timers.ownWrites.Add(entries, last, b.Now())
 	}
 
 	s := b.host.scheduler

@@ -61,7 +61,7 @@ func newTerm(s *scheduler, inherited custom.Lease, revision uint64) *term {
 	slices.Sort(inherited.Running)
 	return &term{
 		scheduler: s, inherited: inherited, resets: s.bucket.LastPoll().Past, dropAtStart: s.pause().Drop, leaseRevision: revision,
-		lacksSpace: make(chan struct{}, 1), ended: make(chan struct{}),
+		lacksSpace: make(chan struct{}, 1), ended: make(chan struct{}), ownWrites: pending.OwnWrites{Prefix: custom.PendingPrefix},
 		index: pending.NewIndex(), activeAt: time.Now(), runners: map[pending.Route]*lanes.Runner[*entry]{}, attempting: map[uint64]bool{},
 	}
 }

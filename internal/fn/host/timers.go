@@ -9,6 +9,7 @@ import (
 
 	"muster/internal/custom"
 	"muster/internal/fn/core"
+	"muster/internal/fn/pending"
 	"muster/internal/lanes"
 	"muster/runtime/backoff"
 	"muster/runtime/spec"
@@ -71,7 +72,8 @@ type timers struct {
 	changed chan struct{} // the queue has changed
 	loaded  atomic.Bool   // the queue has caught up with the bucket since this replica started
 
-	readTo atomic.Int64 // when the last revision that was read was stored, in Unix seconds; 0 at the end of the bucket
+	ownWrites pending.OwnWrites
+	readTo    atomic.Int64 // when the last revision that was read was stored, in Unix seconds; 0 at the end of the bucket
 
 	// Only loadPage uses these fields.
 	pageFailures int       // consecutive requests to the registry that got no timers
@@ -92,6 +94,8 @@ type timers struct {
 
 func newTimers(h *host) *timers {
 	t := &timers{host: h, written: make(chan struct{}, 1), changed: make(chan struct{}, 1), begun: map[string]int64{}}
+	t.ownWrites.Prefix = custom.TimerPrefix
+
 	limits := lanes.Records
 	limits.Batch = 1
 	t.firing = lanes.NewRunner(h.def.Name, limits, t.takeTurn)
@@ -107,12 +111,13 @@ func (t *timers) count() int {
 
 // follow keeps the queue up to date with the bucket until ctx ends.
 func (t *timers) follow(ctx context.Context) {
-	f := follower{host: t.host, filter: custom.TimerKeys, wake: t.written, catchUp: t.loadPage}
+	f := follower{host: t.host, filter: custom.TimerKeys, wake: t.written, catchUp: t.loadPage, own: &t.ownWrites}
 	start, drop := f, t.pause().Drop
 	for ctx.Err() == nil {
 		if latest := t.pause().Drop; latest != drop { // a purge leaves no markers to follow
 			f, drop = start, latest
 			t.loaded.Store(false)
+			t.ownWrites.Reset()
 			t.forgetAll()
 		}
 

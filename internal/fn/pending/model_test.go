@@ -176,7 +176,7 @@ func (m *model) request(r *replica, withFaults bool) {
 func (m *model) keepLease(r *replica) {
 	switch {
 	case r.term == nil && r.ShouldTake(m.lease, m.leasedAt, r.isPreferred, m.now):
-		r.term = &term{index: NewIndex(), queues: map[Route]*lanes.Queue[queued]{
+		r.term = &term{index: NewIndex(), own: OwnWrites{Prefix: custom.PendingPrefix}, queues: map[Route]*lanes.Queue[queued]{
 			OwnSends:   lanes.NewQueue[queued](lanes.Records),
 			liveOrigin: lanes.NewQueue[queued](lanes.Limits{Turns: 16, Batch: 1}),
 			deadOrigin: lanes.NewQueue[queued](lanes.Limits{Turns: 16, Batch: 1}),

@@ -19,9 +19,11 @@ const (
 )
 
 // OwnWrites remembers a replica's latest writes to its bucket. While no other replica writes, their revisions
-// have no gaps, so the holder of the lease learns of each pending key in order and without a read. The zero
-// value is ready, and safe for concurrent use.
+// have no gaps, so the replica learns of each key with the prefix in order and without a read. It is safe for
+// concurrent use.
 type OwnWrites struct {
+	Prefix string
+
 	mu      sync.Mutex
 	writes  []write // by revision
 	bytes   int
@@ -30,7 +32,7 @@ type OwnWrites struct {
 
 type write struct {
 	first, last uint64
-	pending     []wire.Revision
+	matching    []wire.Revision
 	bytes       int
 }
 
@@ -41,8 +43,8 @@ func IsKey(e store.Entry) bool { return strings.HasPrefix(e.Key, custom.PendingP
 func (o *OwnWrites) Add(entries []store.Entry, last uint64, now time.Time) {
 	w := write{first: last + 1 - uint64(len(entries)), last: last}
 	for i, e := range entries {
-		if IsKey(e) {
-			w.pending = append(w.pending, wire.Revision{Key: e.Key, Revision: w.first + uint64(i), Value: e.Value, Marker: e.Value == nil, Time: now})
+		if strings.HasPrefix(e.Key, o.Prefix) {
+			w.matching = append(w.matching, wire.Revision{Key: e.Key, Revision: w.first + uint64(i), Value: e.Value, Marker: e.Value == nil, Time: now})
 			w.bytes += len(e.Key) + len(e.Value)
 		}
 	}
@@ -53,7 +55,7 @@ func (o *OwnWrites) Add(entries []store.Entry, last uint64, now time.Time) {
 	i, _ := slices.BinarySearchFunc(o.writes, last, func(w write, last uint64) int { return cmp.Compare(w.last, last) })
 	o.writes = slices.Insert(o.writes, i, w)
 	o.bytes += w.bytes
-	if len(w.pending) > 0 {
+	if len(w.matching) > 0 {
 		o.lastKey = max(o.lastKey, last)
 	}
 	for len(o.writes) > maxOwnWrites || o.bytes > maxOwnWriteBytes {
@@ -61,14 +63,14 @@ func (o *OwnWrites) Add(entries []store.Entry, last uint64, now time.Time) {
 	}
 }
 
-// LastKey returns the revision of the latest write with a pending key, or 0.
+// LastKey returns the revision of the latest write with such a key, or 0.
 func (o *OwnWrites) LastKey() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.lastKey
 }
 
-// Take returns the revisions of pending keys in the range (after, through]. The range ends before the first
+// Take returns the revisions of such keys in the range (after, through]. The range ends before the first
 // revision that it does not know. resume is the next revision that it knows, or 0.
 func (o *OwnWrites) Take(after uint64) (revisions []wire.Revision, through, resume uint64) {
 	o.mu.Lock()
@@ -76,7 +78,7 @@ func (o *OwnWrites) Take(after uint64) (revisions []wire.Revision, through, resu
 
 	through = after
 	for len(o.writes) > 0 && o.writes[0].first <= through+1 {
-		for _, r := range o.writes[0].pending {
+		for _, r := range o.writes[0].matching {
 			if r.Revision > through {
 				revisions = append(revisions, r)
 			}
@@ -88,6 +90,13 @@ func (o *OwnWrites) Take(after uint64) (revisions []wire.Revision, through, resu
 		resume = o.writes[0].first
 	}
 	return revisions, through, resume
+}
+
+// Reset forgets all writes. Call it when the bucket may reuse their revisions.
+func (o *OwnWrites) Reset() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.writes, o.bytes, o.lastKey = nil, 0, 0
 }
 
 func (o *OwnWrites) dropFirst() {
