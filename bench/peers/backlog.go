@@ -59,7 +59,7 @@ func runBacklog(ctx context.Context, args []string, out io.Writer) error {
 		kinds:  workKinds,
 		nodes:  []int{1, 3},
 		delays: []time.Duration{0, 10 * time.Millisecond},
-		depths: []int{1, 10, 100},
+		depths: []int{10, 1, 100}, // the first gives the best estimate of a second of work
 		out:    out,
 	}
 
@@ -68,7 +68,7 @@ func runBacklog(ctx context.Context, args []string, out io.Writer) error {
 	listFlag(flags, &b.kinds, "kinds", "`list` of kinds of work (default one,many,fetches,timers,triggers,messages)", parseKind)
 	listFlag(flags, &b.nodes, "nodes", "`list` of cluster sizes (default 1,3)", strconv.Atoi)
 	listFlag(flags, &b.delays, "delays", "`list` of times that strace adds to each sync (default 0,10ms)", time.ParseDuration)
-	listFlag(flags, &b.depths, "depths", "`list` of backlogs, in seconds of work (default 1,10,100)", strconv.Atoi)
+	listFlag(flags, &b.depths, "depths", "`list` of backlogs, in seconds of work (default 10,1,100)", strconv.Atoi)
 	flags.IntVar(&b.unit, "unit", 0, "take this many `items` as a second of work (default: measure it)")
 	flags.DurationVar(&b.fill, "fill", time.Minute, "longest time for queueing a backlog")
 	flags.DurationVar(&b.watch, "watch", 5*time.Second, "time for which a backlog is watched, unless it would end within twice as long again")

@@ -108,7 +108,7 @@ func (q *queue) holdTimers(ctx context.Context, n int) (func() error, error) {
 	}
 
 	needed := time.Duration(margin * float64(time.Since(began)) * float64(n) / float64(sample))
-	q.due = time.Now().Add(min(needed, time.Until(q.deadline)))
+	q.due = time.Now().Add(min(needed+time.Second, time.Until(q.deadline)))
 	return func() error {
 		ctxtime.Sleep(ctx, time.Until(q.due))
 		return ctx.Err()
