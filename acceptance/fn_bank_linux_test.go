@@ -90,6 +90,34 @@ func TestBank_RandomFaults(t *testing.T) {
 	}
 }
 
+// A leader that steps down and returns can leave a message id in process for good, and can copy events twice.
+func TestBank_QuickElections(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+
+	b := startHostedBank(t, 3, "")
+	b.waitPendingKeys()
+	for _, stream := range []string{wire.StreamTriggers, custom.EventStream("bank"), wire.BucketStream(custom.Bucket("bank"))} {
+		for range 4 {
+			b.during(func() { b.forceElections(stream, 6) })
+		}
+	}
+	b.checkExact()
+}
+
+func (b *hostedBank) forceElections(stream string, n int) {
+	b.t.Helper()
+
+	b.note("%d elections of %s", n, stream)
+	for range n {
+		natstest.Eventually(b.t, clusterLimit, "the leader steps down", func() bool {
+			var reply struct{ Success bool }
+			m, err := b.conns[0].Conn().Request("$JS.API.STREAM.LEADER.STEPDOWN."+stream, nil, time.Second)
+			return err == nil && json.Unmarshal(m.Data, &reply) == nil && reply.Success
+		})
+	}
+}
+
 func (b *hostedBank) randomTime(limit time.Duration) time.Duration {
 	return time.Duration(b.random.Int64N(int64(limit)))
 }
