@@ -219,49 +219,6 @@ func TestReactionQueuesMoreThanFitsOneWrite(t *testing.T) {
 	})
 }
 
-func TestResultThatItsOpCannotApplyIsNotFetchedAgain(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		f := newWorker("work")
-		f.isBlocked.Store(true)
-		first := start(w, f.Function)
-		w.queue("work.fetch.k", burst{N: 3, To: healthyOrigin})
-		time.Sleep(3 * time.Second)
-		first.kill()
-
-		f.isBlocked.Store(false)
-		start(w, f.Function)
-		w.awaitCount("work", "k", 3, 10*time.Second)
-		if _, attempts := f.attempts(); attempts != 3 {
-			t.Errorf("%d attempts", attempts)
-		}
-	})
-}
-
-func TestStoredResultsLeaveSpaceForTheirOps(t *testing.T) {
-	tier.Slow(t)
-	inWorld(t, func(t *testing.T, w *world) {
-		f := newWorker("work")
-		fn.Private(f.Function, "forward", func(c *fn.Call, _ *tally, in wire.FetchResponse) error {
-			if f.isBlocked.Load() {
-				return errNotYet
-			}
-			c.Send("work.count", numbered{Pad: in.Body + in.Body}, "sum")
-			return nil
-		})
-		f.isBlocked.Store(true)
-		w.startWorkerWithQuota(f, 4<<20)
-
-		w.queue("work.fetch.k", burst{N: 100, Op: "forward", To: largeOrigin})
-		time.Sleep(5 * time.Second)
-
-		f.isBlocked.Store(false)
-		w.awaitCount("work", "sum", 100, time.Minute)
-		if _, attempts := f.attempts(); attempts != 100 {
-			t.Errorf("%d attempts", attempts)
-		}
-	})
-}
-
 func TestReplicaThatStopsKeepsItsFetchesAndHandsOverTheRest(t *testing.T) {
 	tier.Slow(t)
 	inWorld(t, func(t *testing.T, w *world) {

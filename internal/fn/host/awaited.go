@@ -10,6 +10,7 @@ import (
 	"muster/internal/ctxtime"
 	"muster/internal/custom"
 	"muster/internal/fn/core"
+	"muster/internal/reserve"
 	"muster/runtime/backoff"
 	"muster/runtime/spec"
 	"muster/runtime/store"
@@ -76,7 +77,7 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 			return nil
 		}
 
-		err := h.write(context.WithoutCancel(ctx), append(entries, marker)...)
+		err := h.writeOutcome(context.WithoutCancel(ctx), append(entries, marker))
 		if _, isConflict := errors.AsType[*store.Conflict](err); err == nil {
 			return nil
 		} else if isConflict { // or only another write in flight
@@ -89,6 +90,17 @@ func (h *host) await(ctx context.Context, r *spec.Request[core.Awaited]) (err er
 			return wire.Errorf(wire.Unavailable, "its outcome could not be stored").Because(err)
 		}
 	}
+}
+
+// writeOutcome stores the entries that end a job, if they leave space for its op.
+func (h *host) writeOutcome(ctx context.Context, entries []store.Entry) (err error) {
+	room := &spaceClaim{space: h.space}
+	defer func() { room.end(err == nil) }()
+
+	if err := room.addOutcome(ctx, reserve.Outcome(0, len(entries[0].Value), false)); err != nil {
+		return err
+	}
+	return h.write(ctx, entries...)
 }
 
 // call is an effect or a send to attempt.

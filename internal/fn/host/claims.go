@@ -69,8 +69,36 @@ type spaceClaim struct {
 // which replaces that of the claim's earlier changes. Without a measurement, add admits everything, because
 // the write itself then reports the outage.
 func (c *spaceClaim) add(d reserve.Demand, record int) error {
+	return c.addAt(c.space.latest.Load(), d, record)
+}
+
+// addOutcome is like add for the outcome of a call, and waits briefly. Many large outcomes can arrive while the
+// replica starts or stops, and so has no measurement. They would fill the space that their ops need.
+func (c *spaceClaim) addOutcome(ctx context.Context, d reserve.Demand) error {
 	s := c.space
-	m := s.latest.Load()
+	for {
+		m := s.latest.Load()
+		if m == nil {
+			m = s.measure(ctx)
+		}
+		if m == nil {
+			return wire.Errorf(wire.Unavailable, "the free space in bucket %s is unknown", s.bucket.Bucket())
+		}
+
+		if c.addAt(m, d, 0) == nil {
+			return nil
+		}
+		if s.latest.Load() == nil {
+			return s.errFull(m, d)
+		}
+		if err := s.awaitQueued(ctx, d); err != nil {
+			return err
+		}
+	}
+}
+
+func (c *spaceClaim) addAt(m *measurement, d reserve.Demand, record int) error {
+	s := c.space
 	if m == nil || d.Bytes == 0 {
 		return nil
 	}

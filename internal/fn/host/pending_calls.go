@@ -154,11 +154,8 @@ func (t *term) storeSequel(ctx context.Context, l loaded, next *core.Message, he
 	room := &spaceClaim{space: t.space}
 	defer func() { room.end(err == nil) }()
 	canWait := held != nil && held.work.Load() != nil && !t.hasEnded()
-	d := reserve.Outcome(l.Size, len(entry.Value), canWait)
-	for room.add(d, 0) != nil {
-		if err := t.space.awaitQueued(ctx, d); err != nil {
-			return err
-		}
+	if err := room.addOutcome(ctx, reserve.Outcome(l.Size, len(entry.Value), canWait)); err != nil {
+		return err
 	}
 
 	if held != nil {
