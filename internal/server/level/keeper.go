@@ -86,7 +86,7 @@ func (k *keeper) run(ctx context.Context) {
 
 		// A new installation on several servers has streams without a leader at first.
 		pause := pollInterval
-		isEarly := err != nil && k.Raises && k.mayRead && time.Since(k.Started) < passTimeout
+		isEarly := err != nil && k.Raises && k.mayRead && time.Since(k.Started) < 2*passTimeout
 		if !k.hasChecked.Load() && (isEarly || errors.Is(err, errStarting)) {
 			pause = early
 			early = min(early+startInterval, pollInterval/8)
@@ -161,13 +161,14 @@ func (k *keeper) raise(ctx context.Context, known int) error {
 		return errStarting
 	}
 
-	var isNew bool
-	var err error
+	var isNew, isForming bool
 	if !k.hasPassed {
-		isNew, err = k.isNewInstallation(ctx)
-	}
-	if err != nil {
-		return err
+		age, err := k.installationAge(ctx)
+		if err != nil {
+			return err
+		}
+		isNew = age <= time.Since(k.Started) // so no older release has served here
+		isForming = k.Nodes != nil && age < passTimeout
 	}
 
 	var obstacle string
@@ -182,6 +183,10 @@ func (k *keeper) raise(ctx context.Context, known int) error {
 	if err != nil {
 		return err
 	}
+
 	k.Bus.Level().Set(s)
+	if isForming && mayRise(s) { // the node that began the installation is about to raise the level
+		return errStarting
+	}
 	return nil
 }

@@ -92,17 +92,20 @@ func (k *keeper) ping(ctx context.Context) (replicas []micro.Ping, err error) {
 	}
 }
 
-// isNewInstallation reports whether the installation began after this process. Every release creates the
-// stream of triggers when it starts, so no older one has then served here.
-func (k *keeper) isNewInstallation(ctx context.Context) (bool, error) {
+// installationAge returns how long ago any replica first served here. Every release creates the stream of
+// triggers when it starts.
+func (k *keeper) installationAge(ctx context.Context) (age time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, k.Bus.Account().Link().Timeout()) // a new stream may never answer this request
+	defer cancel()
+
 	for _, stream := range []string{Stream, wire.StreamTriggers} {
 		info, err := k.Bus.Account().Info(ctx, stream)
 		if err != nil {
-			return false, err
+			return 0, err
 		}
-		if info != nil && info.TimeStamp.Sub(info.Created) > time.Since(k.Started) {
-			return false, nil
+		if info != nil {
+			age = max(age, info.TimeStamp.Sub(info.Created))
 		}
 	}
-	return true, nil
+	return age, nil
 }
