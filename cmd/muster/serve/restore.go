@@ -55,6 +55,7 @@ func restoreNotice(n *node.Node) string {
 - Running rollouts are paused, and rollbacks are cancelled. See: muster rollout list
 - Apps are paused. Set the secrets that have changed since, and apply your newest files. See: muster app list
 - Hosted functions serve the versions, and have the grants, of that time. See: muster function list
+- A function's waiting sends and fetches become dead letters once it runs and is not paused. See: muster dead list
 - Hives keep each agent as it is if its restored entry differs. See: muster status
 - A rack that has changed since then must be adopted from its sleds. See: muster status
 - Listeners must create their consumers of the events again.

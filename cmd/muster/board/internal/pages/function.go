@@ -60,7 +60,9 @@ func loadFunction(ctx context.Context, src Source, r Route) (Page, error) {
 	summary.addFact("waiting triggers", number(f.WaitingTriggers))
 	summary.addFact("waiting effects", number(f.WaitingEffects))
 	summary.addFact("dead letters", number(f.DeadLetters))
-	summary.Footer = slices.Concat(text("See:"), code(f.See))
+	if f.See != "" {
+		summary.Footer = slices.Concat(text("See:"), code(f.See))
+	}
 	p.Sections = []Section{summary, waitingSection(f)}
 	if len(f.StorageUse) > 0 {
 		p.Sections = append(p.Sections, storageSection(f.StorageUse))
