@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// This file tracks which functions have callers. A backlog rests for those of others (rest.go).
+// This file tracks which functions have callers. A backlog rests for those of others (bursts.go).
 
 const (
 	// NoteEvery is how often a function that gets requests should call [NoteRequest].
