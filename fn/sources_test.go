@@ -183,7 +183,7 @@ func TestSubscribe_FullStreamRefusesAndShowsInStatus(t *testing.T) {
 				break
 			}
 		}
-		if problems := w.status("count").Problems; stored == 100 || !strings.Contains(problems[0], "nats stream edit MUSTER_IN_count") {
+		if problems := w.status("count").Problems; stored == 100 || !strings.Contains(problems[0], "muster function quota count") {
 			t.Errorf("%d messages are stored, and the problems are %q", stored, problems)
 		}
 		start(w, subscriber("count", "in.*"))
