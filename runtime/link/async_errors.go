@@ -3,6 +3,7 @@ package link
 import (
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -64,7 +65,7 @@ func (l *Link) onAsyncError(_ *nats.Conn, sub *nats.Subscription, err error) {
 			if len(l.denied) >= maxDenied {
 				clear(l.denied)
 			}
-			repeated := time.Since(l.denied[subject]) < denialRepeatWindow
+			repeated := time.Since(l.denied[subject]) < denialRepeatWindow || subject == l.sharedDenial
 			l.denied[subject] = time.Now()
 			replyLogged := l.replyDenialLogged
 			l.replyDenialLogged = replyLogged || wire.IsInbox(subject)
@@ -115,27 +116,36 @@ func (l *Link) DeniedPublish(subject string, since time.Time) bool {
 func (l *Link) ExpectDenied(filter string, onDenied func()) (done func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.onDenied == nil {
-		l.onDenied = map[string]func(){}
-	}
-	l.onDenied[filter] = onDenied
+
+	e := &expectation{filter, onDenied}
+	l.expected = append(l.expected, e)
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		delete(l.onDenied, filter)
+		l.expected = slices.DeleteFunc(l.expected, func(other *expectation) bool { return other == e })
 	}
 }
 
-// handleExpectedDenial calls the callback that [Link.ExpectDenied] registered for subject, and reports
-// whether there was one.
-func (l *Link) handleExpectedDenial(subject string) bool {
+type expectation struct {
+	filter   string
+	onDenied func()
+}
+
+// handleExpectedDenial calls the callbacks that [Link.ExpectDenied] registered for subject, and reports
+// whether there were any.
+func (l *Link) handleExpectedDenial(subject string) (isExpected bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for filter, onDenied := range l.onDenied {
-		if subject == filter || wire.IsAPIConsumerCreate(subject) && strings.HasSuffix(subject, "."+filter) {
-			onDenied()
-			return true
+
+	matches := 0
+	for _, e := range l.expected {
+		if subject == e.filter || wire.IsAPIConsumerCreate(subject) && strings.HasSuffix(subject, "."+e.filter) {
+			e.onDenied()
+			matches++
 		}
 	}
-	return false
+	if matches > 1 {
+		l.sharedDenial = subject
+	}
+	return matches > 0
 }

@@ -51,7 +51,8 @@ type Link struct {
 
 	mu                  sync.Mutex
 	denied              map[string]time.Time // time of the last denied publish, by subject
-	onDenied            map[string]func()    // callbacks for denials that a caller expects, by subject; registered by [Link.ExpectDenied]
+	expected            []*expectation       // see [Link.ExpectDenied]
+	sharedDenial        string               // its denial has ended several expectations, whose own denials may follow
 	deniedSub           string               // subject of the last denied subscription since connecting
 	replyDenialLogged   bool                 // a denied reply was logged since connecting
 	unreachableLoggedAt time.Time            // when a failed connection attempt was last logged
@@ -72,7 +73,7 @@ type Link struct {
 // New returns a link that is not connected yet; call [Link.Dial] next. changed is called on every
 // connect and disconnect.
 func New(log *slog.Logger, changed func(connected bool)) *Link {
-	l := &Link{Log: log, Placement: unplaced, notify: changed, denied: map[string]time.Time{}, onDenied: map[string]func(){}}
+	l := &Link{Log: log, Placement: unplaced, notify: changed, denied: map[string]time.Time{}}
 	l.Closing, l.close = context.WithCancel(context.Background())
 	l.Feeding, l.stopFeeds = context.WithCancel(l.Closing)
 	return l
